@@ -4,6 +4,7 @@
 //! - `job`: job objects, which group the processes of a module.
 //! - `line`: reads the command line of another process.
 //! - `manager`: controls Windows services.
+//! - `outside`: kills a module's services and its Hyper-V guest, which no job object holds.
 //! - `probe`: the probes that checkers run.
 //! - `script`: runs a module's scripts.
 //! - `tools`: the small programs that SafeKit's scripts expect, such as `sleep`.
@@ -12,6 +13,7 @@
 pub(crate) mod job;
 mod line;
 pub mod manager;
+mod outside;
 pub mod probe;
 pub(crate) mod script;
 pub mod tools;

@@ -18,7 +18,7 @@ use std::{
 
 use havre_runtime::{
     packages::check_name,
-    system::store::{create_private_dir, sync_dir},
+    system::store::{create_private_dir, sync_dir, write_options},
 };
 use tracing::warn;
 
@@ -109,7 +109,7 @@ fn save(dir: &Path, state: &GraphState, name: &str, sync: bool) -> io::Result<()
     if is_new {
         create_private_dir(dir)?;
     }
-    let mut file = File::options().write(true).create(true).truncate(false).open(&path)?;
+    let mut file = write_options().create(true).truncate(false).open(&path)?;
     for (slot, sample) in unsaved {
         file.seek(SeekFrom::Start(slot * SAMPLE_BYTES as u64))?;
         file.write_all(&sample.encode())?;

@@ -96,16 +96,31 @@ function Start-VM($VM) { $VM.State = 'Running'; 'booted' }
 function Stop-VM($VM) { $VM.State = 'Off'; "stopped $args" }
 function Remove-VMSavedState($VM) { $VM.State = 'Off'; 'discarded' }
 function icacls.exe { $args[2] }
+class GuestSettings {
+    [string] $InstanceID = 'Microsoft:7'
+    [int] $AutomaticRecoveryAction = 3
+    [string] $Applied
+    [string] GetText([int] $Format) { return "recovery $($this.AutomaticRecoveryAction)" }
+    [object] ModifySystemSettings([string] $Text) {
+        $this.Applied = $Text
+        return @{ ReturnValue = 0 }
+    }
+}
+$env:SAFEUSERVAR, $Wmi = $PWD, [GuestSettings]::new()
+function Get-WmiObject { $Wmi }
 Expect fails hyperv/confcheck '*0 guests named*'
 $env:VM_NAME = 'shop'
 Expect fails hyperv/confcheck '*Set-VM -AutomaticStartAction Nothing*'
 $Machine.AutomaticStartAction = 'Nothing'
 Expect passes hyperv/confcheck '*same: MAC addresses = 00155D0A0B0C'
 Expect passes hyperv/start_prim 'discarded NT VIRTUAL MACHINE\7:(F) booted'
+if ("$(Get-Content havre.guest), $($Wmi.Applied)" -ne '7, recovery 2') { throw 'no fencing' }
 Expect passes hyperv/check_guest ''
 Expect passes hyperv/stop_prim 'stopped -Force' PRIM STOP
+if (Test-Path havre.guest) { throw 'a stopped guest is still noted' }
 Expect fails hyperv/check_guest 'shop: Off*'
-$Machine.State = 'Running'
+$Wmi = $null
+Expect passes hyperv/start_prim '*warning: cannot set AutomaticRecoveryAction* booted'
 Expect passes hyperv/stop_prim 'stopped -TurnOff*' force PRIM STOP
 $Machine.State = 'PausedCritical'
 Expect passes hyperv/prestart 'stopped -TurnOff*'

@@ -44,6 +44,10 @@ impl ServerSystem for WindowsSystem {
         Ok(Self::default())
     }
 
+    fn deadline_memory() -> Option<havre_runtime::system::watchdog::DeadlineMemory> {
+        crate::process::watchdog::deadline_memory()
+    }
+
     async fn sleep_until(&self, deadline: Instant) -> io::Result<()> {
         while clock::now() < deadline {
             tokio::time::sleep(deadline.since(clock::now()).min(SLEEP_MAX)).await;

@@ -6,6 +6,7 @@
 //! its own. The processes in a job keep running when the daemon exits.
 
 use std::{
+    ffi::CStr,
     fs, io,
     os::windows::{
         io::{AsHandle, AsRawHandle, OwnedHandle},
@@ -17,7 +18,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use havre_runtime::network::cluster::random;
+use havre_runtime::{network::cluster::random, system::store::write_unthrottled};
 use windows_sys::Win32::{
     Foundation::{DuplicateHandle, ERROR_MORE_DATA, HANDLE, NTSTATUS, RtlNtStatusToDosError},
     Storage::FileSystem::SYNCHRONIZE,
@@ -67,7 +68,7 @@ impl Job {
         }
         let name = random().map_err(io::Error::other)?;
         fs::create_dir_all(user_var)?;
-        fs::write(note, name)?;
+        write_unthrottled(&note, &name)?;
         Self::named(name)
     }
 
@@ -160,11 +161,19 @@ impl Job {
 
 /// Resumes a child that was created suspended. `ResumeThread` cannot be used, because the standard
 /// library does not expose the handle of the child's thread.
-fn resume(child: &Child) -> io::Result<()> {
-    type Resume = unsafe extern "system" fn(HANDLE) -> NTSTATUS;
-    // SAFETY: `Resume` is the signature of this function, and the handle is open.
+pub(crate) fn resume(child: &Child) -> io::Result<()> {
+    switch(child, c"NtResumeProcess")
+}
+
+pub(crate) fn suspend(child: &Child) -> io::Result<()> {
+    switch(child, c"NtSuspendProcess")
+}
+
+fn switch(child: &Child, function: &CStr) -> io::Result<()> {
+    type Switch = unsafe extern "system" fn(HANDLE) -> NTSTATUS;
+    // SAFETY: `Switch` is the signature of both functions, and the handle is open.
     unsafe {
-        let resume: Resume = win32::optional("ntdll.dll", c"NtResumeProcess")?;
-        win32::status(RtlNtStatusToDosError(resume(child.as_raw_handle())))
+        let switch: Switch = win32::optional("ntdll.dll", function)?;
+        win32::status(RtlNtStatusToDosError(switch(child.as_raw_handle())))
     }
 }

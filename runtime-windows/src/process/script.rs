@@ -15,6 +15,7 @@ use havre_runtime::{
     system::{
         host::HostSystem,
         script::{ScriptLineSink, ScriptPlace, ScriptRunner, arguments},
+        watchdog::started_services,
     },
 };
 use tracing::warn;
@@ -24,7 +25,7 @@ use windows_sys::Win32::Foundation::{
 };
 
 use self::output::OutputFiles;
-use crate::process::{self, job::Job};
+use crate::process::{self, job::Job, outside};
 
 /// The scripts of one module.
 #[derive(Debug)]
@@ -80,6 +81,10 @@ impl ScriptRunner for WindowsScripts {
 
     fn kill(&self) -> io::Result<u32> {
         self.job.kill()
+    }
+
+    fn kill_services(&self) {
+        outside::kill(&started_services(&self.place.variables), Some(&self.place.user_var));
     }
 }
 

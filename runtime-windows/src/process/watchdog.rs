@@ -1,8 +1,10 @@
 //! The Windows part of the watchdog ([`havre_runtime::system::watchdog`]).
 //!
 //! The watchdog is the process that fences a module when the daemon dies or hangs. It removes the
-//! module's virtual IP addresses, kills the module's processes and services, and detaches the
-//! module's disks. The watchdog writes its messages to the Windows event log.
+//! module's virtual IP addresses, kills its processes, services and Hyper-V guest, and detaches its
+//! disks. The watchdog writes its messages to the Windows event log.
+
+pub(crate) mod memory;
 
 use std::{
     ffi::OsString,
@@ -18,15 +20,16 @@ use havre_runtime::{
     system::{
         script::ScriptPlace,
         vip::{AddressSet, VipSettings, virtual_addresses},
-        watchdog::{self, WatchdogModule},
+        watchdog::{self, DeadlineMemory, DeadlineStore, WatchdogModule},
     },
 };
 use tracing::warn;
 
+use self::memory::SharedDeadlines;
 use crate::{
     daemon::{clock, event_log},
     network::{IpHelper, vip::ModuleAddresses},
-    process::{self, job::Job, manager},
+    process::{self, job::Job, outside},
     storage::disk,
 };
 
@@ -40,12 +43,22 @@ pub fn run(arguments: &[OsString]) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Makes the memory for the deadlines. Without it, they are passed through a file.
+pub(crate) fn deadline_memory() -> Option<DeadlineMemory> {
+    let made = SharedDeadlines::create().inspect_err(|error| {
+        warn!(%error, "cannot share memory with the watchdog, so a slow system drive may make it \
+            fence a module");
+    });
+    made.ok().map(|(memory, name)| (Box::new(memory) as _, name))
+}
+
 struct WindowsFence {
     state_dir: PathBuf,
     module: InstalledModule,
     /// The module's job object. The watchdog opens it at start-up, so that the job's name stays
     /// valid for the next daemon.
     job: Option<Job>,
+    user_var: Option<PathBuf>,
 }
 
 impl WatchdogModule for WindowsFence {
@@ -55,9 +68,14 @@ impl WatchdogModule for WindowsFence {
         process::raise_thread();
     }
 
+    fn open_memory(name: &Path) -> io::Result<Box<dyn DeadlineStore>> {
+        Ok(Box::new(SharedDeadlines::open(name)?))
+    }
+
     fn of(state_dir: &Path, module: InstalledModule) -> io::Result<Self> {
-        let job = ScriptPlace::of(state_dir, &module).map(|place| Job::of_module(&place.user_var));
-        Ok(Self { state_dir: state_dir.to_owned(), module, job: job.transpose()? })
+        let user_var = ScriptPlace::of(state_dir, &module).map(|place| place.user_var);
+        let job = user_var.as_deref().map(Job::of_module).transpose()?;
+        Ok(Self { state_dir: state_dir.to_owned(), module, job, user_var })
     }
 
     fn remove_addresses(&self) {
@@ -76,19 +94,47 @@ impl WatchdogModule for WindowsFence {
             warn!(%error, "the application could not be killed");
         }
         let services = watchdog::services_of(&self.module.config);
+        let kill = || {
+            process::raise_thread();
+            outside::kill(&services, self.user_var.as_deref());
+        };
         thread::scope(|threads| {
-            for service in &services {
-                let kill = move || {
-                    process::raise_thread();
-                    if let Err(error) = manager::kill(service) {
-                        warn!(service, %error, "cannot kill a service, so it may still be running");
-                    }
-                };
-                if thread::Builder::new().spawn_scoped(threads, kill).is_err() {
-                    kill();
-                }
+            if thread::Builder::new().spawn_scoped(threads, kill).is_err() {
+                kill();
             }
             disk::fence(&self.state_dir, &self.module);
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use havre_core::{
+        config::{cluster::ClusterConfig, module},
+        ids::ModuleId,
+    };
+
+    use super::*;
+
+    #[test]
+    fn the_watchdog_turns_off_the_guest_of_the_module() -> anyhow::Result<()> {
+        let state_dir = tempfile::tempdir()?;
+        let (nodes, history) = (vec!["a".to_owned()], Default::default());
+        let cluster = ClusterConfig { port: 4800, nodes, lans: vec![], witness: None, history };
+        let text = r#"<safe><service mode="light"><user/></service></safe>"#;
+        let parsed = module::parse(Path::new("x"), text, &cluster, &Default::default());
+        let module = InstalledModule {
+            id: ModuleId(1),
+            name: "shop".to_owned(),
+            dir: state_dir.path().join("active").join("shop"),
+            config: parsed.expect("a correct configuration").value,
+            signature: 0,
+            revision: 0,
+            notices: Vec::new(),
+        };
+        let user_var = ScriptPlace::of(state_dir.path(), &module).expect("scripts").user_var;
+        let fence = WindowsFence::of(state_dir.path(), module)?;
+        outside::tests::assert_turns_off_its_guest(&user_var, || fence.end());
+        Ok(())
     }
 }

@@ -12,7 +12,7 @@
 
 use std::{
     collections::BTreeMap,
-    fs::{self, File, OpenOptions},
+    fs::{self, File},
     io::{self, BufRead, BufReader, Write},
     path::{Path, PathBuf},
     time::SystemTime,
@@ -26,7 +26,10 @@ use super::{
     text::{self, EventNames},
     time,
 };
-use crate::{system::store::create_private_dir, terminal};
+use crate::{
+    system::store::{create_private_dir, write_options},
+    terminal,
+};
 
 /// The size at which a log file is rotated, in bytes.
 const LOG_BYTES_MAX: u64 = 4 * 1024 * 1024;
@@ -188,7 +191,7 @@ impl LogWriter {
         }
         if !self.files.contains_key(&log) {
             create_private_dir(&self.dir)?;
-            let file = OpenOptions::new().create(true).append(true).open(&path)?;
+            let file = write_options().create(true).append(true).open(&path)?;
             let own = identity(&file.metadata()?);
             self.files.insert(log.clone(), (file, own));
         }

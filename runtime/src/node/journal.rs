@@ -208,7 +208,7 @@ impl JournalQueue {
 
 /// Opens a journal file with mode 0600, because it contains the settings of every module.
 fn open(path: &Path) -> io::Result<File> {
-    let mut options = File::options();
+    let mut options = store::write_options();
     options.append(true).create(true);
     #[cfg(unix)]
     std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);

@@ -86,9 +86,9 @@ impl<S: ServerSystem, V: DataPath> ServerOs<S, V> {
         open: DataPathOpener<V>,
     ) -> anyhow::Result<Self> {
         const UNPREPARED: &str = "the modules cannot be prepared";
-        let watchdog =
-            Watchdog::start(watchdog, &context.state_dir, context.incarnation.0, S::CLOCK)
-                .context("the watchdog cannot be started")?;
+        let (owner, memory) = (context.incarnation.0, S::deadline_memory());
+        let watchdog = Watchdog::start(watchdog, &context.state_dir, owner, S::CLOCK, memory)
+            .context("the watchdog cannot be started")?;
         let os = Self {
             system: S::start(&context).context(UNPREPARED)?,
             state_dir: context.state_dir,

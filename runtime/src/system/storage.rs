@@ -37,8 +37,8 @@ pub struct DiskProbe {
 impl DiskProbe {
     /// Probes the disk by writing the file `path`, which is created if it is missing.
     pub fn at(self, path: &Path) -> Outcome {
-        let mut options = File::options();
-        options.create(true).truncate(false).write(true);
+        let mut options = super::store::write_options();
+        options.create(true).truncate(false);
         #[cfg(unix)]
         std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
         self.through(path, options.open(path))

@@ -15,6 +15,7 @@ mod modules;
 mod names;
 mod private;
 mod twin;
+mod unthrottled;
 
 use std::{
     fs::{self, File, TryLockError},
@@ -29,6 +30,7 @@ pub use self::{
     modules::{ModuleRecords, next_run},
     names::{rename, sync_dir},
     private::{create_private_dir, hand_over, open_private, write_new_private, write_private},
+    unthrottled::{write_options, write_unthrottled},
 };
 
 /// The size of the reserve file. If other programs have filled the disk, this file is deleted to

@@ -15,8 +15,8 @@
 //! ```
 //!
 //! The deadlines are kept in memory, so that neither process waits for the disk of the state
-//! directory. A snapshot may freeze that disk for longer than a lease lasts. On systems without
-//! in-memory files, such as Windows, both processes use `STATE/guard` directly.
+//! directory. A snapshot may freeze that disk for longer than a lease lasts. If the system
+//! refuses the memory, both processes use `STATE/guard` directly.
 
 mod file;
 mod handover;
@@ -33,13 +33,14 @@ use std::{
 
 use havre_core::{ids::ModuleId, time::Instant};
 
+pub(crate) use self::file::in_memory;
 pub use self::{
-    file::{Deadlines, PublishedDeadlines},
+    file::{DEADLINES_BYTES_MAX, DeadlineMemory, DeadlineStore, Deadlines, PublishedDeadlines},
     process::{WatchdogModule, run},
     services::{services_of, started_services},
 };
 use self::{
-    file::{WatchdogFile, in_memory, left_by_earlier_run},
+    file::{WatchdogFile, left_by_earlier_run},
     handover::HandoverWriter,
 };
 
@@ -107,10 +108,10 @@ impl Watchdog {
         state_dir: &Path,
         owner: u64,
         clock: fn() -> Instant,
+        memory: Option<DeadlineMemory>,
     ) -> io::Result<Self> {
         let mut on_disk = WatchdogFile::create(state_dir, owner)?;
         let deadlines = left_by_earlier_run(state_dir, clock)?;
-        let memory = in_memory();
         program.arg(COMMAND).arg(state_dir).arg(owner.to_string());
         program.args(memory.iter().map(|(_, path)| path));
         let mut process = program.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;

@@ -21,6 +21,35 @@ function Stop-GuestAtOnce {
     }
 }
 
+# Tells Havre which guest to turn off when it fences this node. Havre then kills the guest's worker
+# process. By default Hyper-V would start the guest again, so the recovery action is set to None.
+# Sources: Win32 documentation, Msvm_VirtualSystemSettingData (None is 2) and
+# ModifySystemSettings.
+function Register-Guest {
+    [Diagnostics.CodeAnalysis.SuppressMessageAttribute('PSAvoidUsingWMICmdlet', '',
+        Justification = 'Only a WMI object has GetText, which ModifySystemSettings needs.')]
+    param([string] $Id)
+    Set-Content -LiteralPath (Join-Path $env:SAFEUSERVAR havre.guest) -Value $Id -Encoding Ascii
+    try {
+        $hyperV = @{ Namespace = 'root\virtualization\v2' }
+        $settings = Get-WmiObject @hyperV -Class Msvm_VirtualSystemSettingData |
+            Where-Object { $_.InstanceID -eq "Microsoft:$Id" }
+        if ($settings.AutomaticRecoveryAction -eq 2) { return }
+        $settings.AutomaticRecoveryAction = 2
+        $service = Get-WmiObject @hyperV -Class Msvm_VirtualSystemManagementService
+        $code = $service.ModifySystemSettings($settings.GetText(1)).ReturnValue
+        # 4096 means that a job makes the change.
+        if ($code -notin 0, 4096) { throw "ModifySystemSettings returned $code" }
+    } catch {
+        # Start the guest anyway, because it cannot boot again on a node that has lost its disks.
+        "warning: cannot set AutomaticRecoveryAction, so Hyper-V may restart a fenced guest: $_"
+    }
+}
+
+function Unregister-Guest {
+    Remove-Item -LiteralPath (Join-Path $env:SAFEUSERVAR havre.guest) -ErrorAction SilentlyContinue
+}
+
 # Requires replicated disks without checkpoints. Only one node would know of a checkpoint, so the
 # other node would boot from the outdated parent disk.
 function Assert-Disks($Guest) {

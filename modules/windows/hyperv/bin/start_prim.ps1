@@ -12,4 +12,5 @@ foreach ($disk in Get-VMHardDiskDrive -VM $guest) {
     icacls.exe $disk.Path /grant "NT VIRTUAL MACHINE\$($guest.Id):(F)" /Q
     if ($LASTEXITCODE -ne 0) { exit 1 }
 }
+Register-Guest $guest.Id
 Start-VM -VM $guest

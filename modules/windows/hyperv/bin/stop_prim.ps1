@@ -9,3 +9,4 @@ if ($listens -and $args[0] -ne 'force') {
 } else {
     Stop-GuestAtOnce
 }
+Unregister-Guest

@@ -15,7 +15,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use havre_runtime::system::script::{ScriptLineSink, ScriptLines};
+use havre_runtime::system::{
+    script::{ScriptLineSink, ScriptLines},
+    store::write_options,
+};
 use tracing::debug;
 
 const SUFFIX: &str = ".havre-output";
@@ -62,8 +65,7 @@ impl OutputFiles {
     pub(super) fn open(&self, script: &str) -> io::Result<File> {
         let path = self.directory.join(format!("{script}{SUFFIX}"));
         if let Entry::Vacant(place) = self.files().entry(script.to_owned()) {
-            let mut options = OpenOptions::new();
-            let file = options.read(true).write(true).create(true).truncate(false).open(&path)?;
+            let file = write_options().read(true).create(true).truncate(false).open(&path)?;
             if file.metadata()?.len() < HEADER_BYTES {
                 file.set_len(HEADER_BYTES)?;
             }

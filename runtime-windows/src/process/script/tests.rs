@@ -137,3 +137,10 @@ fn a_powershell_script_gets_the_same_arguments_and_environment() {
     assert_eq!(scripts.run(&call(ScriptName::StartPrim)), ScriptEnd::Exited(3));
     assert_eq!(Vec::from_iter(lines.try_iter()), ["WAIT ALONE start sales"]);
 }
+
+#[test]
+fn a_daemon_that_fences_turns_off_the_guest_of_the_module() {
+    let module = TestModule::new();
+    let (scripts, _) = module.scripts();
+    outside::tests::assert_turns_off_its_guest(&module.place.user_var, || scripts.kill_services());
+}

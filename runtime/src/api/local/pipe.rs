@@ -38,7 +38,7 @@ pub(crate) fn listen(socket: &Path, make: PipeMaker) -> io::Result<PipeListener>
     let number = u128::from_be_bytes(random().map_err(io::Error::other)?);
     let name = format!("{PREFIX}{number}");
     let waiting = make(options().first_pipe_instance(true), &name)?;
-    fs::write(socket, number.to_string())?;
+    crate::system::store::write_unthrottled(socket, number.to_string().as_bytes())?;
     Ok(PipeListener { name, make, waiting })
 }
 

@@ -155,7 +155,8 @@ impl HostNames {
             drop(state);
             let text = lines(&self.entries());
             let new = memory.with_extension("new");
-            if let Err(error) = fs::write(&new, text).and_then(|()| fs::rename(&new, memory)) {
+            let written = crate::system::store::write_unthrottled(&new, text.as_bytes());
+            if let Err(error) = written.and_then(|()| fs::rename(&new, memory)) {
                 warn!(file = %memory.display(), %error, "cannot save the resolved addresses");
             }
         }

@@ -12,7 +12,7 @@ use crate::{
         probe::SystemProbes,
         script::{ScriptLineSink, ScriptPlace, ScriptRunner},
         vip::{AddressPermission, AddressSet, VipSettings},
-        watchdog::Deadlines,
+        watchdog::{self, DeadlineMemory, Deadlines},
     },
 };
 
@@ -28,6 +28,11 @@ pub trait ServerSystem: Sized + 'static {
     const CLOCK: fn() -> Instant;
 
     fn start(context: &DaemonContext) -> anyhow::Result<Self>;
+
+    /// Makes the memory through which the watchdog gets its deadlines.
+    fn deadline_memory() -> Option<DeadlineMemory> {
+        watchdog::in_memory()
+    }
 
     /// Sleeps until `deadline`. It may return early, but must not return much later, even if the
     /// machine was suspended meanwhile.

@@ -1,7 +1,7 @@
 //! Creates files and directories that only their owner can read.
 
 use std::{
-    fs::{self, File, OpenOptions},
+    fs::{self, File},
     io::{self, Write},
     path::Path,
 };
@@ -36,8 +36,8 @@ pub fn create_private_dir(path: &Path) -> io::Result<()> {
 /// # Errors
 /// The file cannot be opened, or its mode cannot be set.
 pub fn open_private(path: &Path) -> io::Result<File> {
-    let mut options = OpenOptions::new();
-    options.create(true).truncate(false).write(true);
+    let mut options = super::write_options();
+    options.create(true).truncate(false);
     #[cfg(unix)]
     std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
     let file = options.open(path)?;
@@ -114,8 +114,8 @@ fn create(path: &Path) -> io::Result<File> {
 }
 
 fn create_new(path: &Path) -> io::Result<File> {
-    let mut options = OpenOptions::new();
-    options.write(true).create_new(true);
+    let mut options = super::write_options();
+    options.create_new(true);
     #[cfg(unix)]
     std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
     options.open(path)

@@ -5,12 +5,12 @@
 //! change, so that damage to one of them does not bring back an older record.
 
 use std::{
-    fs::{self, File},
+    fs,
     io::{self, Write},
     path::{Path, PathBuf},
 };
 
-use super::{checked, when_released, write_private};
+use super::{checked, when_released, write_options, write_private};
 
 pub(super) fn of(path: &Path) -> PathBuf {
     path.with_extension("twin")
@@ -36,7 +36,7 @@ fn overwrite(path: &Path, bytes: &[u8]) -> io::Result<()> {
         // damaged one.
         write_private(path, bytes)?;
     }
-    let mut file = when_released(|| File::options().write(true).open(path))?;
+    let mut file = when_released(|| write_options().open(path))?;
     file.write_all(bytes)?;
     when_released(|| file.set_len(bytes.len() as u64))?;
     file.sync_all()
@@ -45,7 +45,7 @@ fn overwrite(path: &Path, bytes: &[u8]) -> io::Result<()> {
 /// Makes the current content of both files durable.
 pub(super) fn flush(path: &Path) -> io::Result<()> {
     for file in [path.to_owned(), of(path)].iter().filter(|file| file.exists()) {
-        when_released(|| File::options().write(true).open(file))?.sync_all()?;
+        when_released(|| write_options().open(file))?.sync_all()?;
     }
     Ok(())
 }

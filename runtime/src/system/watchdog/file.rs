@@ -8,6 +8,7 @@ use std::os::unix::fs::FileExt;
 use std::os::windows::fs::FileExt;
 use std::{
     collections::BTreeMap,
+    fmt,
     fs::{File, TryLockError},
     io,
     path::{Path, PathBuf},
@@ -24,6 +25,37 @@ const MODULES_MAX: usize = 512;
 /// A deadline that is extended by less than this is not written again.
 const STEP: Duration = Duration::from_millis(20);
 const MAGIC: u64 = 0x4755_4152_4456_0001;
+/// The size of the longest content of a [`DeadlineStore`].
+pub const DEADLINES_BYTES_MAX: usize = 8 * (4 + 2 * MODULES_MAX);
+
+/// A file or an area of memory that the daemon writes and the watchdog reads.
+pub trait DeadlineStore: fmt::Debug + Send {
+    /// Replaces the content. If the process is killed or suspended during this call, the store must
+    /// still hold either the old or the new content.
+    fn store(&self, bytes: &[u8]) -> io::Result<()>;
+
+    /// Copies the content, and returns its length. The length is zero before the first write.
+    fn load(&self, bytes: &mut [u8]) -> io::Result<usize>;
+}
+
+/// A store in memory, with the name under which the watchdog opens that store.
+pub type DeadlineMemory = (Box<dyn DeadlineStore>, PathBuf);
+
+impl DeadlineStore for File {
+    fn store(&self, bytes: &[u8]) -> io::Result<()> {
+        #[cfg(unix)]
+        return self.write_all_at(bytes, 0);
+        #[cfg(windows)]
+        return self.seek_write(bytes, 0).map(drop);
+    }
+
+    fn load(&self, bytes: &mut [u8]) -> io::Result<usize> {
+        #[cfg(unix)]
+        return self.read_at(bytes, 0);
+        #[cfg(windows)]
+        return self.seek_read(bytes, 0);
+    }
+}
 
 /// For each module, the time until which it may run its application.
 pub type Deadlines = BTreeMap<ModuleId, Instant>;
@@ -68,7 +100,7 @@ impl PublishedDeadlines {
 /// Writes deadlines for the watchdog to read.
 #[derive(Debug)]
 pub(super) struct WatchdogFile {
-    file: File,
+    file: Box<dyn DeadlineStore>,
     owner: u64,
     pub(super) written: PublishedDeadlines,
 }
@@ -81,10 +113,10 @@ impl WatchdogFile {
     /// # Errors
     /// The file cannot be created.
     pub(super) fn create(state_dir: &Path, owner: u64) -> io::Result<Self> {
-        Ok(Self::new(open_private(&path_in(state_dir))?, owner))
+        Ok(Self::new(Box::new(open_private(&path_in(state_dir))?), owner))
     }
 
-    pub(super) fn new(file: File, owner: u64) -> Self {
+    pub(super) fn new(file: Box<dyn DeadlineStore>, owner: u64) -> Self {
         Self { file, owner, written: PublishedDeadlines::default() }
     }
 
@@ -96,11 +128,7 @@ impl WatchdogFile {
         if self.written.narrow(deadlines) {
             return Ok(());
         }
-        let bytes = encode(self.owner, deadlines);
-        #[cfg(unix)]
-        self.file.write_all_at(&bytes, 0)?;
-        #[cfg(windows)]
-        self.file.seek_write(&bytes, 0)?;
+        self.file.store(&encode(self.owner, deadlines))?;
         *self.written.lock() = Some(deadlines.clone());
         Ok(())
     }
@@ -123,12 +151,12 @@ pub(super) fn path_in(state_dir: &Path) -> PathBuf {
 /// Creates an in-memory file, and returns it with the path by which a child process can open it.
 /// Sources: memfd_create(2), proc_pid_fd(5).
 #[cfg(target_os = "linux")]
-pub(super) fn in_memory() -> Option<(File, PathBuf)> {
+pub(crate) fn in_memory() -> Option<DeadlineMemory> {
     use std::os::fd::AsRawFd as _;
 
     use rustix::fs::{MemfdFlags, Mode, fchmod, memfd_create};
 
-    let make = || -> io::Result<(File, PathBuf)> {
+    let make = || -> io::Result<DeadlineMemory> {
         let file = File::from(memfd_create("havre-guard", MemfdFlags::CLOEXEC)?);
         fchmod(&file, Mode::RUSR | Mode::WUSR)?;
         // Resolve `/proc/self`, because `/proc` may belong to a different PID namespace than this
@@ -136,7 +164,7 @@ pub(super) fn in_memory() -> Option<(File, PathBuf)> {
         let process = std::fs::canonicalize("/proc/self")?;
         let path = process.join("fd").join(file.as_raw_fd().to_string());
         File::open(&path)?;
-        Ok((file, path))
+        Ok((Box::new(file), path))
     };
     let warn = |error: &io::Error| {
         tracing::warn!(%error, "cannot keep the watchdog's file in memory, so it is kept in the \
@@ -146,7 +174,7 @@ pub(super) fn in_memory() -> Option<(File, PathBuf)> {
 }
 
 #[cfg(not(target_os = "linux"))]
-pub(super) fn in_memory() -> Option<(File, PathBuf)> {
+pub(crate) fn in_memory() -> Option<DeadlineMemory> {
     None
 }
 
@@ -183,12 +211,9 @@ fn decode(bytes: &[u8]) -> Option<(u64, Deadlines)> {
     Some((*owner, deadlines))
 }
 
-pub(super) fn read(file: &File) -> Option<(u64, Deadlines)> {
-    let mut bytes = vec![0; 8 * (4 + 2 * MODULES_MAX)];
-    #[cfg(unix)]
-    let length = file.read_at(&mut bytes, 0).ok()?;
-    #[cfg(windows)]
-    let length = file.seek_read(&mut bytes, 0).ok()?;
+pub(super) fn read(file: &dyn DeadlineStore) -> Option<(u64, Deadlines)> {
+    let mut bytes = vec![0; DEADLINES_BYTES_MAX];
+    let length = file.load(&mut bytes).ok()?;
     let read = decode(&bytes[..length]);
     if read.is_none() {
         // The file is being written, or has not been written yet.

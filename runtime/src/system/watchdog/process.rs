@@ -6,7 +6,7 @@ use std::{
     ffi::OsString,
     fs::File,
     io::{self, Read},
-    path::{Path, PathBuf},
+    path::Path,
     sync::{
         Arc, Mutex, PoisonError,
         atomic::{AtomicBool, Ordering},
@@ -21,7 +21,7 @@ use tracing::{error, warn};
 
 use super::{
     READY,
-    file::{Deadlines, path_in, presence, read},
+    file::{DeadlineStore, Deadlines, path_in, presence, read},
     handover::HandoverReader,
 };
 use crate::{
@@ -43,6 +43,11 @@ pub trait WatchdogModule: Sized + Send + Sync + 'static {
     /// Raises the calling thread's priority above that of applications.
     fn raise_thread();
 
+    /// Opens the memory that the daemon has made with `ServerSystem::deadline_memory`.
+    fn open_memory(name: &Path) -> io::Result<Box<dyn DeadlineStore>> {
+        Ok(Box::new(File::open(name)?))
+    }
+
     fn of(state_dir: &Path, module: InstalledModule) -> io::Result<Self>;
 
     /// Removes the module's virtual IP addresses. Must be fast, because other modules wait for it.
@@ -59,7 +64,7 @@ static DAEMON_GONE: AtomicBool = AtomicBool::new(false);
 
 /// Runs the watchdog process, `havre guard STATE-DIR OWNER [DEADLINES]`, which only the daemon
 /// starts. `OWNER` is the incarnation (the number) of the daemon run to supervise. `DEADLINES` is
-/// the path of the deadline file. By default, the file in the state directory is used.
+/// the name of the memory that holds the deadlines. Without it, `STATE/guard` is used.
 ///
 /// # Errors
 /// The arguments are invalid, or the configuration cannot be read.
@@ -70,10 +75,10 @@ pub fn run<G: WatchdogModule>(arguments: &[OsString]) -> Result<()> {
     let state_dir = Path::new(state_dir);
     let owner =
         owner.to_str().and_then(|o| o.parse().ok()).context("watchdog: invalid owner argument")?;
-    let deadlines = deadlines.first().map_or_else(|| path_in(state_dir), PathBuf::from);
+    let memory = deadlines.first().map(Path::new);
     let at = state_dir.to_owned();
     let load = move || supervised(&at);
-    supervise::<G>(state_dir, &deadlines, owner, load).context("watchdog")
+    supervise::<G>(state_dir, memory, owner, load).context("watchdog")
 }
 
 fn supervised<G: WatchdogModule>(state_dir: &Path) -> Result<WatchdogModules<G>> {
@@ -89,14 +94,17 @@ fn supervised<G: WatchdogModule>(state_dir: &Path) -> Result<WatchdogModules<G>>
 /// The deadline file cannot be opened, or the modules cannot be read.
 fn supervise<G: WatchdogModule>(
     state_dir: &Path,
-    deadlines: &Path,
+    memory: Option<&Path>,
     owner: u64,
     load: impl Fn() -> anyhow::Result<WatchdogModules<G>> + Send + 'static,
 ) -> io::Result<()> {
     let modules = Arc::new(Mutex::new(load().map_err(io::Error::other)?));
     let known = Arc::clone(&modules);
     G::raise_thread();
-    let file = File::open(deadlines)?;
+    let file = match memory {
+        Some(name) => G::open_memory(name)?,
+        None => Box::new(File::open(path_in(state_dir))?),
+    };
     // This lock is held for as long as this watchdog runs. See `left_by_earlier_run`.
     let presence = presence(state_dir)?;
     presence.lock_shared()?;
@@ -117,14 +125,14 @@ fn supervise<G: WatchdogModule>(
         DAEMON_GONE.store(true, Ordering::Release);
     })?;
     // The scope returns only when all fencing threads have finished.
-    std::thread::scope(|threads| watch(&file, &mut handover, owner, &modules, threads));
+    std::thread::scope(|threads| watch(&*file, &mut handover, owner, &modules, threads));
     Ok(())
 }
 
 /// Reads the deadline file at each deadline and at least every `CHECK_PERIOD`, and fences the
 /// modules whose deadline has passed.
 fn watch<'scope, G: WatchdogModule>(
-    file: &File,
+    file: &dyn DeadlineStore,
     handover: &mut HandoverReader,
     owner: u64,
     modules: &Mutex<WatchdogModules<G>>,
@@ -140,7 +148,7 @@ fn watch<'scope, G: WatchdogModule>(
             Some(found) => found,
             // The daemon exited before its first write, so the previous watchdog is still in
             // charge.
-            None if gone && file.metadata().is_ok_and(|about| about.len() == 0) => return,
+            None if gone && matches!(file.load(&mut [0; 8]), Ok(0)) => return,
             None => continue,
         };
         if gone && (writer != owner || handover.is_relieved(owner, &deadlines)) {
