@@ -2,12 +2,11 @@
 //!
 //! Without a driver, a program cannot send raw frames. This file therefore asks Windows to resolve
 //! Ethernet addresses, which makes Windows send ARP requests or neighbour solicitations. These
-//! requests detect another holder of an address, and also announce an address.
+//! requests detect another holder of an address. [`announcement`] announces an address.
 //!
 //! A resolution blocks for about 3 s if no host replies, so each one runs on its own thread.
 
 use std::{
-    collections::BTreeSet,
     ffi::{CStr, c_void},
     io,
     net::IpAddr,
@@ -27,9 +26,8 @@ use windows_sys::Win32::{
     Foundation::ERROR_NOT_FOUND,
     NetworkManagement::{
         IpHelper::{
-            FreeMibTable, GetIfEntry2, GetIpForwardTable2, GetUnicastIpAddressTable, MIB_IF_ROW2,
-            MIB_IPNET_ROW2, MIB_UNICASTIPADDRESS_ROW, NotifyIpInterfaceChange,
-            NotifyUnicastIpAddressChange, SendARP,
+            FreeMibTable, GetIfEntry2, GetUnicastIpAddressTable, MIB_IF_ROW2, MIB_IPNET_ROW2,
+            MIB_UNICASTIPADDRESS_ROW, NotifyIpInterfaceChange, NotifyUnicastIpAddressChange,
         },
         Ndis::IfOperStatusUp,
     },
@@ -42,7 +40,7 @@ use windows_sys::Win32::{
 use super::{
     AddressStanding, NetworkInterface, NetworkSnapshot, NetworkStack, NicAddress, connections,
 };
-use crate::win32::{self, bytes_of, from_wide, status};
+use crate::win32::{self, from_wide, status};
 
 const LIBRARY: &str = "iphlpapi.dll";
 /// How long to wait for another holder to reply. A live host on a switched network replies within a
@@ -66,6 +64,9 @@ macro_rules! rows {
         }
     }};
 }
+
+// This module comes after the macro, because it uses the macro.
+mod announcement;
 
 #[derive(Debug, Clone, Copy)]
 pub struct IpHelper;
@@ -103,24 +104,8 @@ impl NetworkStack for IpHelper {
         }
     }
 
-    /// Announces the address by sending address resolution requests with it as the sender. The
-    /// requests ask for the address itself and for the routers of its interface. A host that
-    /// receives a request updates its cache entry for the sender (RFC 826, "Packet Reception").
     fn announce(&self, NicAddress { nic, addr, .. }: NicAddress) -> io::Result<()> {
-        if let IpAddr::V4(own) = addr {
-            let own = u32::from_ne_bytes(own.octets());
-            thread::Builder::new().spawn(move || {
-                let mut mac = [0u32; 2];
-                let mut size = bytes_of(&mac);
-                // SAFETY: the buffer has the size that is passed.
-                unsafe { SendARP(own, own, mac.as_mut_ptr().cast(), &mut size) }
-            })?;
-        }
-        let routes = rows!(GetIpForwardTable2)?;
-        let routes = routes.iter().filter(|route| route.InterfaceIndex == nic);
-        let mut routers: BTreeSet<_> = routes.map(|route| ip_of(&route.NextHop)).collect();
-        routers.retain(|router| !router.is_unspecified() && router.is_ipv4() == addr.is_ipv4());
-        routers.into_iter().try_for_each(|router| resolve(nic, router, Some(addr)).map(drop))
+        announcement::send(nic, addr)
     }
 
     fn reset_connections(&self, addr: IpAddr) -> io::Result<()> {
@@ -128,10 +113,14 @@ impl NetworkStack for IpHelper {
     }
 }
 
-fn nic(index: u32) -> io::Result<NetworkInterface> {
+fn nic_row(index: u32) -> io::Result<MIB_IF_ROW2> {
     let mut row = MIB_IF_ROW2 { InterfaceIndex: index, ..Default::default() };
     // SAFETY: the row is valid and identifies the interface. The call fills in the rest.
-    status(unsafe { GetIfEntry2(&mut row) })?;
+    status(unsafe { GetIfEntry2(&mut row) }).map(|()| row)
+}
+
+fn nic(index: u32) -> io::Result<NetworkInterface> {
+    let row = nic_row(index)?;
     Ok(NetworkInterface {
         index,
         name: from_wide(&row.Alias),
