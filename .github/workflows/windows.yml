@@ -14,9 +14,13 @@ jobs:
           git config --global core.symlinks true
           git config --global core.autocrlf false
       - uses: actions/checkout@v4
-      - run: rustup toolchain install
+      # Test the GNU target, because that is the one that is shipped. The image has MinGW's gcc.
+      - run: |
+          rustup toolchain install
+          rustup target add x86_64-pc-windows-gnu
+          gcc --version
       - run: >-
-          cargo test --locked --no-fail-fast
+          cargo test --locked --no-fail-fast --target x86_64-pc-windows-gnu
           -p havre-core -p havre-runtime -p havre-sim -p havre-console -p havre-windows -p havre-cli
       - name: Only our own empty disk is formatted
         if: ${{ !cancelled() }}
@@ -46,7 +50,7 @@ jobs:
       matrix:
         os: [windows-2022, windows-2025]
     runs-on: ${{ matrix.os }}
-    timeout-minutes: 60
+    timeout-minutes: 90
     defaults:
       run:
         shell: powershell
@@ -66,7 +70,9 @@ jobs:
         run: havre selftest --dir $env:RUNNER_TEMP --beyond-memory | Tee-Object selftest.txt
       - name: SQL Server LocalDB keeps its rows through a failover and a switchover
         if: ${{ !cancelled() && steps.install.outcome == 'success' }}
-        run: runtime-windows/tests/hosted/localdb.ps1 -Root C:\pair
+        run: |
+          runtime-windows/tests/hosted/sectors.ps1 -Root C:\pair
+          runtime-windows/tests/hosted/localdb.ps1 -Root C:\pair
       - name: Remove
         run: |
           unpacked/uninstall.ps1
@@ -75,6 +81,7 @@ jobs:
         if: always()
         run: |
           Get-WinEvent -LogName System -MaxEvents 500 | Format-List | Out-File system.log
+          Get-WinEvent -LogName Application -MaxEvents 500 | Format-List | Out-File application.log
           if (Test-Path C:\pair) { Copy-Item C:\pair\*.log . }
       - if: always()
         uses: actions/upload-artifact@v4

@@ -38,8 +38,26 @@ function Invoke-Sql([string] $Text) {
     } finally { $connection.Dispose() }
 }
 
+# On GitHub's runners, LocalDB sometimes starts broken or not at all (actions/runner-images, 7720
+# and 8164). Only the empty instance is retried, so that a retry cannot hide a damaged database.
+function Start-Database {
+    foreach ($attempt in 1..4) {
+        try {
+            Invoke-Program $localDb create havre '-s'
+            $null = Invoke-Sql 'SELECT 1'
+            return
+        } catch {
+            "LocalDB did not start at attempt ${attempt}: $_"
+            & $localDb stop havre '-k'
+            Start-Sleep 10
+            & $localDb delete havre
+        }
+    }
+    throw 'LocalDB does not start on this machine, even without a database of Havre'
+}
+
 function Open-Database([int] $Node, [int] $Rows) {
-    Invoke-Program $localDb create havre '-s'
+    Start-Database
     Invoke-Sql "CREATE DATABASE shop ON (FILENAME = '$Root\drive$Node\data\shop.mdf'),
         (FILENAME = '$Root\drive$Node\data\shop_log.ldf') FOR ATTACH"
     # With AUTO_CLOSE, closing a connection would flush everything and leave recovery untested.
@@ -78,7 +96,7 @@ foreach ($node in 1, 2) {
     Invoke-Node $node 'module config -m shop --local'
 }
 
-Invoke-Program $localDb create havre '-s'
+Start-Database
 Invoke-Sql "CREATE DATABASE shop ON (NAME = shop, FILENAME = '$Root\drive1\data\shop.mdf')
     LOG ON (NAME = shop_log, FILENAME = '$Root\drive1\data\shop_log.ldf')"
 Invoke-Sql 'CREATE TABLE shop.dbo.orders (id uniqueidentifier PRIMARY KEY)' # Stored name.
