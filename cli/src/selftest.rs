@@ -16,12 +16,12 @@ pub struct SelftestArgs {
     /// The default is TEMP.
     #[arg(long)]
     pub dir: Option<PathBuf>,
-    /// An unused IP address in this machine's network. The test adds the address, announces it and
-    /// removes it again.
+    /// An unused IP address in this machine's network. The test adds the address, watches its
+    /// announcement with pktmon, and removes it again.
     #[arg(long, value_name = "IP")]
     pub address: Option<IpAddr>,
-    /// Write more data than fits in the machine's memory. If this test fails, the machine may
-    /// freeze.
+    /// Write more data than fits in the machine's memory, and stall the disk while the cache is
+    /// full. If this test fails, the machine may freeze.
     #[arg(long)]
     pub beyond_memory: bool,
     /// Test whether the clock keeps counting while the machine sleeps. The test waits while you

@@ -25,7 +25,8 @@ fn all_passes_except_what_needs_a_missing_initiator() -> Result<()> {
     for name in ["clock", "records", "job objects", "code page", "whole disk", "clearing up"] {
         assert!(says("passed", name), "{name}");
     }
-    assert!(says("not tried", "virtual address"));
+    assert!(says("passed", "inherited sockets") && says("passed", "closed ports"));
+    assert!(says("not tried", "virtual address") && says("not tried", "announcement"));
     if !havre_harness::need::for_part(!says("FAILED", "iSCSI initiator"), "an iSCSI initiator") {
         assert!(says("not tried", "growth") && report.contains(" 1 failed") && code == Some(1));
     } else {

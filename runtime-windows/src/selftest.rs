@@ -1,11 +1,14 @@
 //! `havre selftest`: tests on this machine the Windows features that Havre needs, and prints a
 //! report. The checks use the daemon's own code. They use no address except 127.0.0.1 and the
-//! address that the user gives.
+//! address that the user gives, which they announce to the neighbours.
 
+mod capture;
 mod directory;
 mod machine;
+mod pressure;
 mod report;
 mod server;
+mod sockets;
 
 use std::{net::IpAddr, path::PathBuf, process::ExitCode, time::Duration};
 
@@ -43,8 +46,11 @@ pub fn run(args: &SelftestOptions) -> Result<ExitCode> {
     report.check("records", || machine::records(folder.path()));
     report.check("job objects", machine::jobs);
     report.check("code page", machine::code_page);
-    report.check("virtual address", || machine::address(args.address));
-    report.check("announcement", machine::announcement);
+    report.check("inherited sockets", sockets::inheritance);
+    report.check("closed ports", sockets::closed_ports);
+    let usable = report.check("virtual address", || machine::address(args.address, Duration::ZERO));
+    let address = args.address.filter(|_| usable);
+    report.check("announcement", || capture::announcement(address, folder.path()));
     report.check("resident memory", machine::resident);
     report.check("holes in images", || server::holes(folder.path()));
     report.check("whole disk", || server::whole_disk(folder.path()));

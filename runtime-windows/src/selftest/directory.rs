@@ -19,7 +19,7 @@ use havre_runtime::{
 use windows_sys::Win32::Storage::FileSystem::{FILE_FLAG_NO_BUFFERING, FILE_FLAG_WRITE_THROUGH};
 
 use super::{
-    machine,
+    machine, pressure,
     report::{SelftestReport, not_tried},
     server::{self, DiskServer, PIECE_BYTES, piece},
 };
@@ -27,7 +27,8 @@ use crate::storage::{
     disk::{
         adoption::DiskAdoption,
         attachment::{DiskAttachment, DismountKind},
-        native::{DriveRoom, NativeDisks},
+        host::DiskHost as _,
+        native::{DriveRoom, NativeDisks, set_power_protected},
         place::DiskPlace,
     },
     image::SYSTEM,
@@ -40,10 +41,12 @@ const BARRIERS: u32 = 100;
 type TrialStep = fn(&mut DirectoryTrial) -> Result<String>;
 
 /// The steps in order. Each step needs the steps before it.
-const STEPS: [(&str, TrialStep); 9] = [
+const STEPS: [(&str, TrialStep); 10] = [
     ("iSCSI initiator", |it| it.disks.inspect().map(|()| "its service answers".into())),
     ("adoption", DirectoryTrial::adopt),
     ("mount", DirectoryTrial::mount),
+    // The next two steps show that the repaired setting really takes effect.
+    ("flush setting", DirectoryTrial::flush_setting),
     ("flush", |it| it.barriers(0, File::sync_all)),
     // SQL Server writes its log in this way.
     ("write-through", |it| {
@@ -71,8 +74,9 @@ pub(super) fn check(report: &mut SelftestReport, folder: &Path, args: &SelftestO
         true => DirectoryTrial::fill,
         false => |_| not_tried("give --beyond-memory, but only if a hang is acceptable"),
     };
+    let large = [("beyond memory", fill), ("failing secondary", DirectoryTrial::stall)];
     let mut missing = None;
-    for (name, step) in STEPS.into_iter().chain([("beyond memory", fill)]) {
+    for (name, step) in STEPS.into_iter().chain(large) {
         let passed = report.check(name, || match missing {
             Some(first) => not_tried(format!("needs \"{first}\"")),
             None => step(&mut trial),
@@ -129,6 +133,17 @@ impl DirectoryTrial {
         self.compare("adopted", PIECES)?;
         fs::canonicalize(&self.place.dir).context("programs cannot resolve the directory")?;
         Ok(format!("attached after {elapsed:.1?}; the target refused {refused} commands"))
+    }
+
+    /// Turns flushes off as the box in Device Manager does, and lets the daemon's code repair that.
+    fn flush_setting(&mut self) -> Result<String> {
+        let target = DiskAccess::target_of(&server::settings(&self.place));
+        let disk = NativeDisks.disks(&target)?.pop().context("the disk is gone")?;
+        let was_off = set_power_protected(&disk, true)?;
+        ensure!(NativeDisks.restore_flushes(&disk)?, "Havre does not notice that flushes are off");
+        ensure!(!NativeDisks.restore_flushes(&disk)?, "Havre cannot turn flushes on again");
+        let at_first = if was_off { "off" } else { "on" };
+        Ok(format!("flushes were {at_first} at first; turning them off is noticed and undone"))
     }
 
     /// Checks that every barrier (a flush or a write-through) reaches the iSCSI target. A barrier
@@ -222,6 +237,20 @@ impl DirectoryTrial {
         let elapsed = begun.elapsed();
         self.compare("large", pieces)?;
         Ok(format!("{} written through the cache in {elapsed:.0?}, and compared", bytes(amount)))
+    }
+
+    /// Overwrites the file that `fill` has left, because a new file would wait for NTFS to find
+    /// room on the stalled disk, long before the cache is full.
+    fn stall(&mut self) -> Result<String> {
+        let mut large = File::options().write(true).open(self.place.dir.join("large"))?;
+        let pieces = large.metadata()?.len() / PIECE_BYTES as u64 - 1;
+        // The first write changes the file's times, which may need the disk.
+        large.write_all(&piece(0))?;
+        let server = self.server.as_ref().context("the disk is not served")?;
+        let state_dir = self.place.folder.join("state");
+        let seen = pressure::check(|| server.stall(), (large.try_clone()?, pieces), &state_dir)?;
+        large.sync_all().context("the disk did not recover from the stall")?;
+        Ok(seen)
     }
 }
 

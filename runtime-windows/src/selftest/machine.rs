@@ -61,7 +61,7 @@ pub(super) fn system() -> Result<String> {
     Ok(format!("Windows {major}.{minor}.{build}, {cpus} CPUs, {memory}"))
 }
 
-fn output(command: &mut Command) -> Result<String> {
+pub(super) fn output(command: &mut Command) -> Result<String> {
     let output = command.creation_flags(CREATE_NO_WINDOW).output()?;
     let text = codepage::decode(&output.stdout).trim().to_owned();
     ensure!(output.status.success(), "{}: {text}", output.status);
@@ -157,7 +157,8 @@ pub(super) fn code_page() -> Result<String> {
     Ok(format!("code page {page}: non-ASCII output of scripts is decoded correctly"))
 }
 
-pub(super) fn address(addr: Option<IpAddr>) -> Result<String> {
+/// Adds the address, keeps it for the time `held`, and removes it.
+pub(super) fn address(addr: Option<IpAddr>, held: Duration) -> Result<String> {
     let Some(addr) = addr else { return not_tried("give --address with a free address") };
     let is_set = || IpHelper.read().map(|network| network.find(addr).is_some());
     let is_special = addr.is_loopback() || addr.is_unspecified() || addr.is_multicast();
@@ -168,13 +169,10 @@ pub(super) fn address(addr: Option<IpAddr>) -> Result<String> {
     addresses.add(&vip).map_err(Error::msg)?;
     UdpSocket::bind((addr, 0))?;
     let elapsed = begun.elapsed();
+    std::thread::sleep(held);
     addresses.remove(addr).map_err(Error::msg)?;
     ensure!(!is_set()?, "{addr} is still set: remove it with Remove-NetIPAddress");
     Ok(format!("usable after {elapsed:.1?}, and removed"))
-}
-
-pub(super) fn announcement() -> Result<String> {
-    not_tried("watch ARP on another machine (tcpdump -n arp) during a run with --address")
 }
 
 pub(super) fn resident() -> Result<String> {

@@ -19,9 +19,12 @@ use havre_runtime::{
 };
 
 use super::{TICK, WAIT_LIMIT, report::not_tried};
-use crate::storage::{
-    disk::place::DiskPlace,
-    image::{SYSTEM, resident::ResidentMemory},
+use crate::{
+    process::job,
+    storage::{
+        disk::place::DiskPlace,
+        image::{SYSTEM, resident::ResidentMemory},
+    },
 };
 
 pub(super) const PIECE_BYTES: usize = 1 << 20;
@@ -87,6 +90,23 @@ impl DiskServer {
         writeln!(self.child.stdin.as_mut().expect("it is piped"))?;
         self.answers.read_line(&mut line)?;
         serde_json::from_str(&line).ok().context("the process that serves the disk has exited")
+    }
+
+    /// Suspends the process. The disk then completes no request, like the disk of a primary that
+    /// waits for its secondary.
+    pub(super) fn stall(&self) -> Result<DiskStall<'_>> {
+        job::suspend(&self.child)?;
+        Ok(DiskStall(&self.child))
+    }
+}
+
+/// Resumes the process that serves the disk when this value is dropped.
+pub(super) struct DiskStall<'a>(&'a Child);
+
+impl Drop for DiskStall<'_> {
+    fn drop(&mut self) {
+        // If this fails, the next request to the disk fails too, and reports the error.
+        let _ = job::resume(self.0);
     }
 }
 
