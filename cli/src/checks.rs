@@ -6,7 +6,7 @@
 
 use std::{process::ExitCode, str::FromStr};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use clap::{Args, Subcommand, ValueEnum};
 use havre_core::{
     checks_record::{LoopStatus, MaintenanceSwitch, SwitchPositions},
@@ -16,6 +16,7 @@ use havre_core::{
 };
 use havre_runtime::{
     api::{
+        NodeSnapshot,
         client::AdminClient,
         routes::checks::{LoopCommand, plain_word},
     },
@@ -30,8 +31,9 @@ const REACHED: u8 = 1;
 const NOT_KNOWN: u8 = 2;
 
 pub(super) const GET_EXAMPLES: &str = "\
-Prints init, up, down or unknown. Examples:
+Prints init, up, down or unknown, or a bandwidth in KiB per second. Examples:
   havre get -m mymodule -r custom.disk
+  havre get -m mymodule -r rfs.rep_bandwidth
   havre get -m mymodule -r remote.ping.gw      the state on the other node";
 
 pub(super) const SET_EXAMPLES: &str = "\
@@ -151,9 +153,15 @@ impl FromStr for ResourceSelector {
 /// Prints the state of a resource.
 pub(super) fn get(target: &DaemonTarget, args: &GetArgs) -> Result<ExitCode> {
     with_client(target, async |client| {
-        let (_, module) = module_of(&client, &args.module).await?;
-        let state = state_in(&module, &args.resource)?;
-        print(&format!("{state}\n"))?;
+        let (snapshot, module) = module_of(&client, &args.module).await?;
+        let ResourceSelector { name, remote } = &args.resource;
+        let figures = snapshot.bandwidth.get(&module.name).map(|it| it.resources());
+        let value = match figures.iter().flatten().find(|(known, _)| *known == name.as_str()) {
+            Some(_) if *remote => bail!("ask the other node: havre -H NODE get -r {name}"),
+            Some((_, kib)) => kib.to_string(),
+            None => state_in(&module, &args.resource)?.to_string(),
+        };
+        print(&format!("{value}\n"))?;
         Ok(ExitCode::SUCCESS)
     })
 }
@@ -175,8 +183,8 @@ pub(super) fn errd(target: &DaemonTarget, command: &ErrdCommand) -> Result<ExitC
         ErrdCommand::Enable(args) => class(target, args, true),
         ErrdCommand::Disable(args) => class(target, args, false),
         ErrdCommand::List(module) => with_client(target, async |client| {
-            let (now, module) = module_of(&client, module).await?;
-            print(&watched(&module, now))?;
+            let (snapshot, module) = module_of(&client, module).await?;
+            print(&watched(&module, snapshot.now))?;
             Ok(ExitCode::SUCCESS)
         }),
     }
@@ -264,13 +272,16 @@ fn class(target: &DaemonTarget, args: &ClassArgs, on: bool) -> Result<ExitCode> 
     })
 }
 
-/// Returns the current time on the node's clock and the status of the module.
-async fn module_of(client: &AdminClient, module: &ModuleArg) -> Result<(Instant, ModuleStatus)> {
+/// Returns the state of the node, and the status of the module.
+async fn module_of(
+    client: &AdminClient,
+    module: &ModuleArg,
+) -> Result<(NodeSnapshot, ModuleStatus)> {
     let name = meant(client, module).await?;
     let snapshot = client.status().await?;
-    let found = snapshot.node.modules.into_iter().find(|module| module.name == name);
+    let found = snapshot.node.modules.iter().find(|module| module.name == name).cloned();
     let found = found.with_context(|| format!("module \"{name}\" is not configured here"))?;
-    Ok((snapshot.now, found))
+    Ok((snapshot, found))
 }
 
 fn state_in(module: &ModuleStatus, wanted: &ResourceSelector) -> Result<ResourceState> {

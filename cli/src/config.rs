@@ -14,7 +14,7 @@ use clap::Subcommand;
 use havre_core::config::{
     self,
     cluster::ClusterConfig,
-    error::{Diagnostic, Severity},
+    error::{ConfigErrors, Diagnostic, Severity},
     module::{ModuleConfig, ReplicatedKind},
     text::TEXT_BYTES_MAX,
 };
@@ -23,7 +23,7 @@ use havre_runtime::{
     packages::{
         InstalledModule, ModuleError, ModuleFolders, ModuleSurroundings,
         archive::{CONFIGURATION, PACKAGE_BYTES_MAX, Package, PackedFile},
-        environment, release,
+        environment, lacking, release,
         setup::{self, SetupScript},
     },
     system::{
@@ -185,13 +185,28 @@ fn check_scripts(files: &BTreeMap<String, PackedFile>, at: &Path) -> Vec<Diagnos
     names.chain(texts.flat_map(|(path, text)| config::script::check(&path, text))).collect()
 }
 
-/// Reads a package, and returns its configuration and the problems found in its scripts.
-fn packed(file: &Path) -> Result<(Vec<u8>, Vec<Diagnostic>)> {
+/// A module to check.
+pub(super) struct ModuleSource {
+    /// The path of its `userconfig.xml`.
+    pub(super) file: PathBuf,
+    pub(super) text: String,
+    /// The names of the files in its folder `bin`.
+    pub(super) scripts: Vec<String>,
+}
+
+fn packed(file: &Path) -> Result<Package> {
     let bytes = plain::read(file, PACKAGE_BYTES_MAX)
         .with_context(|| format!("cannot read {}", file.display()))?;
-    let package = Package::read(&bytes).with_context(|| file.display().to_string())?;
-    let text = package.files.get(CONFIGURATION).map(|file| file.bytes.clone());
-    Ok((text.unwrap_or_default(), check_scripts(&package.files, file)))
+    Package::read(&bytes).with_context(|| file.display().to_string())
+}
+
+/// Returns the module in the package `file`.
+fn source_of(package: &Package, file: &Path) -> Result<ModuleSource, ConfigErrors> {
+    let bytes = package.files.get(CONFIGURATION).map(|file| file.bytes.clone());
+    let file = file.join(CONFIGURATION);
+    let text = config::text::decode(&file, bytes.unwrap_or_default())?;
+    let scripts = package.files.keys().filter_map(|path| path.strip_prefix("bin/"));
+    Ok(ModuleSource { file, text, scripts: scripts.map(str::to_owned).collect() })
 }
 
 /// Returns the problems found in all the files. Cluster files are checked before module files.
@@ -200,11 +215,10 @@ fn check(dir: &Path, files: &[PathBuf], system: HostSystem) -> Result<Vec<Diagno
     let mut has_cluster_file = false;
     for file in files {
         if file.extension().is_some_and(|extension| extension == "safe" || extension == "zip") {
-            let (bytes, found) = packed(file)?;
-            findings.extend(found);
-            let inner = file.join(CONFIGURATION);
-            match config::text::decode(&inner, bytes) {
-                Ok(text) => modules.push((inner, text)),
+            let package = packed(file)?;
+            findings.extend(check_scripts(&package.files, file));
+            match source_of(&package, file) {
+                Ok(module) => modules.push(module),
                 Err(errors) => findings.extend(errors.0),
             }
             continue;
@@ -225,7 +239,8 @@ fn check(dir: &Path, files: &[PathBuf], system: HostSystem) -> Result<Vec<Diagno
             }
         };
         if !is_cluster(&text) {
-            modules.push((file, text));
+            let scripts = lacking::scripts_in(&file.with_file_name("..").join("bin"));
+            modules.push(ModuleSource { file, text, scripts });
             continue;
         }
         has_cluster_file = true;
@@ -255,16 +270,13 @@ fn check(dir: &Path, files: &[PathBuf], system: HostSystem) -> Result<Vec<Diagno
         },
     };
     let around = ModuleSurroundings::without_neighbours(system, Some(&cluster));
-    for (file, text) in modules {
-        findings.extend(check_module(dir, &file, &text, &cluster, &around));
-    }
+    findings.extend(modules.iter().flat_map(|module| check_module(dir, module, &cluster, &around)));
     Ok(findings)
 }
 
 pub(super) fn check_module(
     dir: &Path,
-    file: &Path,
-    text: &str,
+    ModuleSource { file, text, scripts }: &ModuleSource,
     cluster: &ClusterConfig,
     around: &ModuleSurroundings<'_>,
 ) -> Vec<Diagnostic> {
@@ -273,6 +285,7 @@ pub(super) fn check_module(
     match release::parsed(file, text, parse) {
         Ok(parsed) => {
             let mut found = around.check(file, text, &parsed.value, parsed.notices);
+            found.extend(lacking::check(file, text, &parsed.value, scripts, around.system));
             found.extend(syncfs_is_no_barrier(file, &parsed.value, around.system));
             found
         }

@@ -1,10 +1,7 @@
 //! Checks a `userconfig.xml` without its `cluster.xml`. The check assumes that every network and
 //! node named in the file exists, and adds a notice about that assumption.
 
-use std::{
-    collections::BTreeSet,
-    path::{Path, PathBuf},
-};
+use std::{collections::BTreeSet, path::Path};
 
 use havre_core::config::{
     self,
@@ -16,20 +13,20 @@ use havre_runtime::{
     system::host::HostSystem,
 };
 
-use super::config::{check_module, module_of};
+use super::config::{ModuleSource, check_module, module_of};
 
 /// The maximum number of names that are collected from one file.
 const NAMES_MAX: usize = 32;
 
-/// Returns the problems found in the given modules. Each module is given as its path and its text.
+/// Returns the problems found in the given modules.
 pub(super) fn check(
     state_dir: &Path,
-    modules: &[(PathBuf, String)],
+    modules: &[ModuleSource],
     system: HostSystem,
 ) -> Vec<Diagnostic> {
     let around = ModuleSurroundings::without_neighbours(system, None);
     let mut findings = Vec::new();
-    for (file, text) in modules {
+    for module @ ModuleSource { file, text, .. } in modules {
         let environment = environment(state_dir, &module_of(file));
         let whole = config::expanded(text, &config::names(text, &environment));
         let lans = named(&whole, &["heartbeat", "lan"], "name");
@@ -37,7 +34,7 @@ pub(super) fn check(
         let primary = named(&whole, &["service"], "defaultprim");
         nodes.extend(primary.into_iter().filter(|name| name != "alone"));
         if let Some(cluster) = placeholder_cluster(&lans, &nodes, text.contains("\"lease\"")) {
-            findings.extend(check_module(state_dir, file, text, &cluster, &around));
+            findings.extend(check_module(state_dir, module, &cluster, &around));
         }
         findings.push(not_checked(file, &lans, &nodes));
     }
@@ -125,11 +122,9 @@ mod tests {
     use super::*;
 
     fn found(text: &str) -> Vec<Diagnostic> {
-        check(
-            Path::new("/state"),
-            &[(PathBuf::from("db/conf/userconfig.xml"), text.to_owned())],
-            HostSystem::Linux,
-        )
+        let (file, text) = ("db/conf/userconfig.xml".into(), text.to_owned());
+        let module = ModuleSource { file, text, scripts: Vec::new() };
+        check(Path::new("/state"), &[module], HostSystem::Linux)
     }
 
     #[test]

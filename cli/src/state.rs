@@ -254,6 +254,9 @@ fn details(text: &mut String, module: &ModuleStatus, snapshot: &NodeSnapshot) {
         let state = if *up { "heartbeats arrive" } else { "no heartbeats" };
         line(text, format_args!("  network        {name}: {state}"));
     }
+    for (name, kib) in snapshot.bandwidth.get(&module.name).iter().flat_map(|it| it.resources()) {
+        line(text, format_args!("  resource       {name} is {kib} KiB/s"));
+    }
     checks::details(text, &module.checks, now);
     line(text, format_args!("  signature      {:016x}", module.signature));
     line(text, format_args!("  number         {}", module.module.0));

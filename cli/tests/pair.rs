@@ -222,6 +222,21 @@ fn a_module_is_added_changed_and_removed_while_another_one_runs() {
 }
 
 #[test]
+fn a_module_that_an_earlier_release_applied_starts_although_a_setting_is_refused_now() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let [a, _] = new_pair(dir.path());
+    let rfs = format!("<rfs syncat='1 0 * * *'><replicated dir='{}'/></rfs>", dir.path().display());
+    let old = MODULE.replace("<user/>", &(rfs + "<user/>"));
+    fs::write(a.join("active/db/conf/userconfig.xml"), old).expect("writes");
+    let one = Daemon::start(&a);
+    one.command(PRIM);
+    one.becomes(State::Alone, Phase::Ready);
+    let is_warning = |line: &String| line.starts_with("Setting ignored") && line.contains("syncat");
+    until("the warning", || one.log().into_iter().find(is_warning));
+    one.stop();
+}
+
+#[test]
 fn a_second_daemon_on_the_same_state_directory_is_refused() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let [a, _] = new_pair(dir.path());

@@ -74,6 +74,7 @@ mod site_operations;
 mod site_package;
 mod site_packages;
 mod site_refusals;
+mod site_safekit;
 mod site_sick_nodes;
 mod site_support;
 mod site_trying;

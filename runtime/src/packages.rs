@@ -14,12 +14,14 @@
 //! - `fit` checks a configuration against the machine on which it is to run.
 //! - `folder` copies, compares and replaces whole folders.
 //! - `history` keeps earlier configurations and backups of removed modules.
+//! - [`lacking`] refuses the settings of SafeKit that Havre cannot honour.
 //! - `lifecycle` installs, stages, applies and removes modules.
 //! - `places` defines the folders and environment variables of a module's scripts.
 //! - `programs` checks the programs that a configuration names.
 //! - [`release`] handles configurations that were written for another release.
 //! - [`setup`] runs a module's configuration scripts.
 //! - [`shipped`] finds the modules that come with Havre.
+//! - [`vhost`] generates the files that give scripts a virtual host name.
 
 pub mod archive;
 mod commands;
@@ -28,12 +30,14 @@ pub mod fill;
 mod fit;
 mod folder;
 mod history;
+pub mod lacking;
 mod lifecycle;
 mod places;
 mod programs;
 pub mod release;
 pub mod setup;
 pub mod shipped;
+pub mod vhost;
 
 use std::{
     collections::BTreeMap,
@@ -325,7 +329,13 @@ impl ModuleFolders {
         let parse = || self.parse(ModuleText { dir, text }, name, id, cluster, &around.neighbours);
         let mut module = release::parsed(&file, text, parse)
             .map_err(|errors| ConfigErrors(around.relevant(errors.0)))?;
-        module.notices = around.check(&file, text, &module.config, module.notices);
+        let (bin, config) = (dir.join("bin"), &module.config);
+        module.notices = [
+            around.check(&file, text, config, module.notices),
+            lacking::check(&file, text, config, &lacking::scripts_in(&bin), around.system),
+            vhost::conflicts(fit::ConfigText { file: &file, text }, config, &bin),
+        ]
+        .concat();
         if module.notices.iter().any(|found| found.severity == Severity::Error) {
             return Err(ConfigErrors(module.notices).into());
         }

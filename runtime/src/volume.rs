@@ -1,5 +1,6 @@
 //! The parts of a module's data path (its *volume*) that are the same on every operating system.
 
+pub mod bandwidth;
 pub mod block;
 pub mod dialer;
 pub mod helper;

@@ -173,6 +173,7 @@ fn remark(support: SettingSupport) -> Option<String> {
         SettingSupport::Acted => return None,
         SettingSupport::Later => "Accepted, not yet acted on.".to_owned(),
         SettingSupport::Unneeded(why) => format!("Accepted without effect: {why}."),
+        SettingSupport::Lacking(when) => format!("Refused {when}."),
         SettingSupport::Refused(remedy) => format!("Refused: {remedy}."),
     };
     Some(remark.replace('<', "\\<"))

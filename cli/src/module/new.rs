@@ -103,11 +103,9 @@ fn configuration(package: &Package) -> String {
 /// Fails if the user's answers result in an invalid configuration. Values that are left to be
 /// filled in later are allowed.
 fn check(state_dir: &Path, folder: &Path, package: &Package) -> Result<(), ConfigErrors> {
-    let mut found = lone::check(
-        state_dir,
-        &[(folder.join(CONFIGURATION), configuration(package))],
-        HostSystem::OWN,
-    );
+    let (file, text) = (folder.join(CONFIGURATION), configuration(package));
+    let module = crate::config::ModuleSource { file, text, scripts: Vec::new() };
+    let mut found = lone::check(state_dir, &[module], HostSystem::OWN);
     found.retain(|one| one.severity == Severity::Error && !one.is_blank());
     if found.is_empty() { Ok(()) } else { Err(ConfigErrors(found)) }
 }

@@ -200,6 +200,9 @@ pub fn fixed(config: &ModuleConfig) -> ModuleConfig {
     fixed.heart = fixed_heart(config);
     fixed.disk_timeout = module::DISK_TIMEOUT;
     fixed.user = None::<UserConfig>;
+    if let Some(rfs) = &mut fixed.rfs {
+        rfs.lacking = module::LackingReplication::default();
+    }
     fixed.checks.errd = None;
     // Keep the checkers whose resources the peer may read. Heartbeats identify those resources by
     // index, so both nodes need the same list.

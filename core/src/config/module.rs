@@ -20,6 +20,7 @@ mod quorum;
 mod rfs;
 mod service;
 mod user;
+mod vhost;
 mod vip;
 
 pub use balance::{
@@ -34,6 +35,7 @@ pub use mode::ServiceMode;
 pub use neighbours::{NodeOccupancy, OtherModule};
 pub(crate) use parse::tree;
 pub use parse::{parse, parse_beside};
+pub use vhost::{VirtualHostName, VirtualHostRole};
 pub use vip::{InterfaceConfig, InterfaceKind, VirtualAddrConfig, VirtualMac};
 
 /// The parsed contents of `userconfig.xml`, with macros expanded and defaults filled in.
@@ -60,6 +62,10 @@ pub struct ModuleConfig {
     /// The policy that decides which node may run the application when all heartbeats are lost.
     pub quorum: QuorumPolicy,
     pub checks: ChecksConfig,
+    /// The names in `<vhost>`. Serialisation skips them, because the core makes no decision based
+    /// on them, and because earlier releases left them out of the configuration's digests.
+    #[serde(skip)]
+    pub virtual_hosts: Vec<VirtualHostName>,
     /// If the primary's own disk does not respond for this long, the primary fails over
     /// (`disktimeout` of `<rfs>`). The default is 30 s.
     ///
@@ -194,6 +200,17 @@ pub struct RfsConfig {
     /// nodes may have different values.
     #[serde(skip)]
     pub verify_period: Option<Duration>,
+    #[serde(skip)]
+    pub lacking: LackingReplication,
+}
+
+/// The attributes of `<rfs>` that ask for something that Havre does not do.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct LackingReplication {
+    /// `scripts="on"`: call the module's `_rfs_*` scripts.
+    pub scripts: bool,
+    /// `syncat`: synchronise on a schedule instead of continuously.
+    pub schedule: bool,
 }
 
 impl Default for RfsConfig {
@@ -210,6 +227,7 @@ impl Default for RfsConfig {
             directories: Vec::new(),
             disk: VirtualDiskConfig::default(),
             verify_period: None,
+            lacking: LackingReplication::default(),
         }
     }
 }

@@ -70,7 +70,7 @@ fn note_support(
         SettingSupport::Refused(remedy) => {
             report.error(element.at, format!("<{name}> is not supported here"), remedy);
         }
-        SettingSupport::Later | SettingSupport::Unneeded(_) => {}
+        SettingSupport::Later | SettingSupport::Unneeded(_) | SettingSupport::Lacking(_) => {}
     }
     true
 }

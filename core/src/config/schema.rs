@@ -12,6 +12,7 @@ use crate::config::time::{DurationText, TimeUnit};
 mod checkers;
 mod cluster;
 mod module;
+mod vhost;
 
 pub use cluster::CLUSTER;
 pub use module::SAFE;
@@ -61,6 +62,9 @@ pub enum SettingSupport {
     /// The setting is accepted and ignored, because Havre does not need it. The string gives the
     /// reason.
     Unneeded(&'static str),
+    /// Havre lacks what the setting asks for. The parser accepts it, so that an active module keeps
+    /// running, and the runtime refuses to apply it. The string says when, and what to do.
+    Lacking(&'static str),
     /// The setting is an error. The string says what to write instead.
     Refused(&'static str),
 }

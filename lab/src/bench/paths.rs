@@ -244,6 +244,7 @@ fn security(streams: &StreamSecurity, peer: NodeId) -> Result<ConnectionSecurity
         peer,
         whereabouts: PeerAddresses::default(),
         renewal: Default::default(),
+        meter: None,
     })
 }
 

@@ -26,7 +26,7 @@ use std::{
 
 use havre_core::effect::{ScriptCall, ScriptEnd, ScriptName};
 use havre_runtime::{
-    packages::put_commands,
+    packages::{put_commands, vhost},
     system::script::{ScriptLineSink, ScriptPlace, ScriptRunner},
 };
 use output::ModuleOutput;
@@ -36,10 +36,11 @@ use processes::ProcessTracker;
 use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
     process::{Pid, PidfdFlags, Signal, getpid, kill_process_group, pidfd_open},
+    thread::UnshareFlags,
 };
 use tracing::warn;
 
-use crate::process::{open_files, priority};
+use crate::process::{namespace, open_files, priority};
 
 /// If a script exceeds its time limit, it gets SIGTERM, and SIGKILL this much later.
 const GRACE: Duration = Duration::from_secs(2);
@@ -52,6 +53,13 @@ pub(crate) fn ordinary_command(place: &ScriptPlace, path: &Path) -> Command {
     unsafe {
         command.pre_exec(|| priority::reset_after_fork().and(open_files::reset_after_fork()))
     };
+    // A module that an earlier release has applied has no generated file. Its scripts may rely on
+    // the machine's namespace.
+    if place.envfiles.iter().any(|file| vhost::is_generated(file)) {
+        command.env(vhost::NAMESPACE_VARIABLE, "yes");
+        // SAFETY: between fork and exec only the system call unshare is made.
+        unsafe { command.pre_exec(|| namespace::unshare(UnshareFlags::NEWUTS)) };
+    }
     command
 }
 

@@ -12,7 +12,9 @@ use havre_core::{
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{events::log::LogEntry, system::filter::FilterStatus};
+use crate::{
+    events::log::LogEntry, system::filter::FilterStatus, volume::bandwidth::ModuleBandwidth,
+};
 
 /// The state of a node.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -29,6 +31,9 @@ pub struct NodeSnapshot {
     /// Daemons of release 0.2.0 or earlier do not send this field.
     #[serde(default)]
     pub paused_resyncs: Option<Vec<String>>,
+    /// For each module that replicates, the bandwidth that it has used lately.
+    #[serde(default)]
+    pub bandwidth: BTreeMap<String, ModuleBandwidth>,
 }
 
 impl NodeSnapshot {
@@ -49,7 +54,8 @@ impl NodeSnapshot {
             Some((module.name.clone(), text))
         };
         let waits = node.modules.iter().filter_map(words).collect();
-        Self { now, node, waits, filters: BTreeMap::new(), paused_resyncs: None }
+        let (filters, bandwidth) = Default::default();
+        Self { now, node, waits, filters, paused_resyncs: None, bandwidth }
     }
 
     /// Returns whether the resync of module `name` waits for a confirmation on this node.

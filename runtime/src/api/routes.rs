@@ -73,7 +73,7 @@ use crate::{
         filter::{FilterReader, FilterStatus},
         store::StoreError,
     },
-    volume::quarantine::QuarantineRecords,
+    volume::{bandwidth, quarantine::QuarantineRecords},
 };
 
 /// The number of log entries that are returned by default.
@@ -245,7 +245,10 @@ async fn status(State(api): State<Arc<Api>>) -> Result<Json<NodeSnapshot>, Refus
     let paused =
         names.filter(|name| QuarantineRecords::of_module(&api.state_dir, name).has_question());
     let paused_resyncs = Some(paused.collect());
-    Ok(Json(NodeSnapshot { filters, paused_resyncs, ..NodeSnapshot::of((api.clock)(), node) }))
+    let modules = node.modules.iter();
+    let used = modules.filter_map(|it| Some((it.name.clone(), bandwidth::of(it.module)?)));
+    let (bandwidth, now) = (used.collect(), (api.clock)());
+    Ok(Json(NodeSnapshot { filters, paused_resyncs, bandwidth, ..NodeSnapshot::of(now, node) }))
 }
 
 /// Reads the counters of the farms' packet filters. If a farm's counters cannot be read, logs a

@@ -60,9 +60,9 @@ use crate::{
         net::Peers,
         os::Os,
     },
-    packages::{InstalledModule, ModuleFolders},
+    packages::{InstalledModule, ModuleFolders, lacking},
     system::store::{ModuleRecords, StateLock, next_run},
-    volume::link::PeerLinks,
+    volume::{bandwidth, link::PeerLinks},
 };
 
 /// The interval between keep-alive notifications to the service manager.
@@ -322,6 +322,7 @@ async fn start_agent<P: Platform>(
         modules: modules.iter().map(|(id, module)| (*id, module.setup())).collect(),
     };
     let reporter = Arc::new(Reporter::start(state_dir, nodes, names)?);
+    report_ignored_settings(&reporter, &modules);
     let (log, weak_reporter) = (reporter.handle(), Arc::downgrade(&reporter));
     let problem_reporter = Arc::downgrade(&reporter);
     let net = net.telling(move |problem| {
@@ -332,6 +333,7 @@ async fn start_agent<P: Platform>(
     });
     let watched = Rc::new(membership.stream_security()?);
     tokio::task::spawn_local(expiry::keep(watched, Arc::downgrade(&reporter)));
+    tokio::task::spawn_local(bandwidth::keep());
     let links = PeerLinks::start(membership.clone(), peers.clone(), membership.stream_security()?);
     let context = DaemonContext {
         state_dir: state_dir.to_owned(),
@@ -363,6 +365,14 @@ async fn start_agent<P: Platform>(
         links,
     };
     Ok(StartedAgent { agent, log, live })
+}
+
+fn report_ignored_settings(reporter: &Reporter, modules: &BTreeMap<ModuleId, InstalledModule>) {
+    for (id, module) in modules {
+        for text in lacking::warnings(module) {
+            reporter.report(&Event { module: Some(*id), kind: EventKind::Warning(text) });
+        }
+    }
 }
 
 /// Handles requests to reload the modules or to switch to a new layout, until the daemon is asked

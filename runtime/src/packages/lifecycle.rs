@@ -18,6 +18,7 @@ use havre_core::{
         cluster::ClusterConfig,
         difference::{ConfigurationChange, changes, needs_stop},
         error::{Diagnostic, Severity},
+        module::NodeOccupancy,
     },
     ids::ModuleId,
 };
@@ -26,7 +27,7 @@ use super::{
     EXPANDED, EarlierConfiguration, InstalledModule, ModuleError, ModuleFolders, check_name,
     choose_id, configuration_of, environment, failed, fill,
     folder::{self, TemporaryFolder},
-    history, numbered, setup, text_of,
+    history, numbered, setup, text_of, vhost,
 };
 use crate::{
     packages::archive::{self, CONFIGURATION, PACKAGE_BYTES_MAX, Package},
@@ -263,6 +264,8 @@ impl ModuleFolders {
         let id = self.id_of(name)?;
         let from = self.installed_dir().join(name);
         let checked = self.read_beside(&from, name, id, &self.active_dir(), cluster)?;
+        // Generate the files in the installed folder, so that it does not differ from its copy.
+        vhost::generate(&checked.config, &from.join("bin"))?;
         let target = self.active_dir().join(name);
         history::keep(&self.kept_dir(), name, &target)?;
         let copy = self.expanded_copy(&from, name)?;
@@ -319,7 +322,9 @@ impl ModuleFolders {
             };
             changes.push(ConfigurationChange { place, from, to, live: true });
         }
-        let before = self.read_beside(&active, name, id, &self.active_dir(), cluster);
+        // Only parse the active configuration. It may have a setting that is refused today, and
+        // removing that setting need not stop the module.
+        let before = self.read(&active, name, id, cluster, &NodeOccupancy::default());
         let same_id = numbered(&self.active_dir())?.contains(&(name.to_owned(), id));
         // If the active configuration can no longer be read, the changes are unknown, so a stop is
         // needed.

@@ -1,5 +1,6 @@
 //! Tests of installing and applying modules.
 
+mod lacking;
 mod refused;
 #[cfg(unix)]
 mod setup;

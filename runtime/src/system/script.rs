@@ -51,6 +51,8 @@ pub struct ScriptPlace {
     pub variables: Vec<(String, String)>,
     /// Whether the scripts' output is logged.
     pub logging: bool,
+    /// The files that scripts source to get a virtual host name (`<vhost>`).
+    pub envfiles: Vec<PathBuf>,
 }
 
 impl ScriptPlace {
@@ -60,7 +62,9 @@ impl ScriptPlace {
         let user = module.config.user.as_ref()?;
         let places = places(state_dir, &module.name).map(|(_, path)| path);
         let [safe, safe_bin, safe_var, user_bin, user_conf, user_var] = places;
+        let hosts = module.config.virtual_hosts.iter();
         Some(Self {
+            envfiles: hosts.map(|host| user_bin.join(&host.envfile)).collect(),
             module: module.name.clone(),
             safe,
             safe_bin,

@@ -13,7 +13,7 @@ use std::{
 use anyhow::{Context as _, Result};
 use havre_core::ids::{LinkId, ModuleId, NodeId};
 
-use super::stream::ConnectionSecurity;
+use super::{bandwidth, stream::ConnectionSecurity};
 use crate::{
     network::{
         cluster::ClusterMembership,
@@ -141,6 +141,7 @@ impl LayoutLinks {
                 .context("cannot find the name of the other node")?,
             whereabouts: whereabouts.of_member(self.peers.clone(), peer.node),
             renewal,
+            meter: module.config.rfs.as_ref().map(|_| bandwidth::meter_of(module.id)),
         };
         // If this node is configured by host name, it listens on every address, because the name
         // may resolve to another address later. That is safe because every client must present a

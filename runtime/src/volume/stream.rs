@@ -29,7 +29,11 @@ use rustls::{
 };
 use socket2::{Domain, Socket, TcpKeepalive, Type};
 
-use crate::{network::transport::tls, node::net::PeerAddresses, volume::link::LinkRenewal};
+use crate::{
+    network::transport::tls,
+    node::net::PeerAddresses,
+    volume::{bandwidth::BandwidthMeter, link::LinkRenewal},
+};
 
 mod outgoing;
 #[cfg(test)]
@@ -72,6 +76,8 @@ pub enum ConnectionSecurity {
         /// The current addresses of the peer, if its address can change.
         whereabouts: PeerAddresses,
         renewal: LinkRenewal,
+        /// Counts the bytes of the connections.
+        meter: Option<Arc<BandwidthMeter>>,
     },
 }
 
@@ -81,6 +87,13 @@ impl ConnectionSecurity {
         match self {
             Self::Plain => expected,
             Self::Tls { whereabouts, .. } => whereabouts.next(expected),
+        }
+    }
+
+    fn meter(&self) -> Arc<BandwidthMeter> {
+        match self {
+            Self::Tls { meter: Some(meter), .. } => Arc::clone(meter),
+            _ => Arc::default(),
         }
     }
 }
@@ -96,6 +109,7 @@ pub struct StreamConnection {
     input: Vec<u8>,
     input_start: usize,
     output: OutgoingQueue,
+    meter: Arc<BandwidthMeter>,
 }
 
 #[derive(Debug)]
@@ -133,7 +147,7 @@ impl StreamConnection {
                 StreamSession::Client(Box::new(tls))
             }
         };
-        Self::new(socket, session, connecting)
+        Self::new(socket, session, connecting, security.meter())
     }
 
     /// Takes over a connection that the listening socket accepted.
@@ -153,10 +167,15 @@ impl StreamConnection {
                 StreamSession::Server { tls: Box::new(tls), peer: peer.clone(), verified: false }
             }
         };
-        Self::new(socket.into(), session, false)
+        Self::new(socket.into(), session, false, security.meter())
     }
 
-    fn new(socket: Socket, session: StreamSession, connecting: bool) -> io::Result<Self> {
+    fn new(
+        socket: Socket,
+        session: StreamSession,
+        connecting: bool,
+        meter: Arc<BandwidthMeter>,
+    ) -> io::Result<Self> {
         socket.set_tcp_nodelay(true)?;
         let period = Duration::from_secs(5);
         socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(period).with_interval(period))?;
@@ -170,6 +189,7 @@ impl StreamConnection {
             input: Vec::new(),
             input_start: 0,
             output: OutgoingQueue::default(),
+            meter,
         })
     }
 
@@ -263,7 +283,7 @@ impl StreamConnection {
             };
             match written {
                 Ok(0) => return Err(ErrorKind::WriteZero.into()),
-                Ok(_) => {}
+                Ok(count) => self.meter.count_sent(count),
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(error) if error.kind() == ErrorKind::WouldBlock => break,
                 Err(error) => return Err(error),
@@ -298,6 +318,7 @@ impl StreamConnection {
         while self.input.len() - before < FILL_BYTES_MAX {
             let read = self.socket.read(&mut self.wire);
             let wire = &self.wire[..*read.as_ref().unwrap_or(&0)];
+            self.meter.count_received(wire.len());
             match &mut self.session {
                 StreamSession::Plain => self.input.extend_from_slice(wire),
                 StreamSession::Client(tls) => {

@@ -12,7 +12,7 @@ use crate::config::{
     macros::MacroValues,
     module::{
         ChecksConfig, ModuleConfig, NodeOccupancy, QuorumPolicy, ServiceMode, checkers, failover,
-        farm, heart, mode, neighbours, quorum, rfs, service, user, vip,
+        farm, heart, mode, neighbours, quorum, rfs, service, user, vhost, vip,
     },
     read::{self, ElementReader},
     schema::SAFE,
@@ -187,6 +187,7 @@ fn build(
         user,
         quorum,
         checks: ChecksConfig { errd, checkers, failover },
+        virtual_hosts: vhost::build(view),
         disk_timeout: match view.child("rfs") {
             Some(rfs) => rfs.time_or_default("disktimeout"),
             None => super::DISK_TIMEOUT,

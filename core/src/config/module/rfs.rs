@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use crate::config::{
     error::DiagnosticReport,
     module::{
-        BarrierAcknowledgement, DirectWrites, ReplicatedConfig, ReplicatedKind, RfsConfig,
-        VirtualDiskConfig, WriteMode,
+        BarrierAcknowledgement, DirectWrites, LackingReplication, ReplicatedConfig, ReplicatedKind,
+        RfsConfig, VirtualDiskConfig, WriteMode,
     },
     read::ElementReader,
     value::path_parts,
@@ -37,6 +37,10 @@ pub(super) fn build(
         resync_bytes_per_second_max: view.count("reiallowedbw").map(|kib| kib * 1024),
         directories: Vec::new(),
         verify_period: view.time("verify"),
+        lacking: LackingReplication {
+            scripts: view.is_on("scripts"),
+            schedule: view.is_written("syncat"),
+        },
         disk: VirtualDiskConfig {
             kind: match view.word("type") {
                 Some("block") => ReplicatedKind::Block,

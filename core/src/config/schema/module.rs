@@ -1,4 +1,4 @@
-//! The schema of `userconfig.xml`, except for the checkers.
+//! The schema of `userconfig.xml`, except for the checkers and `<vhost>`.
 
 use std::time::Duration;
 
@@ -6,6 +6,7 @@ use super::{
     AttributeSpec as A, ElementOccurrence, ElementSpec as E, SettingSupport, ValueKind,
     checkers::{CHECK, ERRD, FAILOVER},
     ms, seconds,
+    vhost::VHOST,
 };
 use crate::config::time::TimeUnit;
 
@@ -488,7 +489,8 @@ static RFS_ATTRIBUTES: &[A] = &[
     )
     .support(WINDOWS),
     A::optional("scripts", ValueKind::OnOff, "", "Call `_rfs_*` scripts.")
-        .support(SettingSupport::Later),
+        .support(SettingSupport::Lacking("if it is `on` and the module has such scripts"))
+        .live(),
     A::optional(
         "syncdelta",
         ValueKind::Time(TimeUnit::Minutes, Duration::ZERO, Duration::from_hours(8_760)),
@@ -497,7 +499,8 @@ static RFS_ATTRIBUTES: &[A] = &[
     )
     .support(SettingSupport::Unneeded("only an up-to-date copy is promoted automatically")),
     A::optional("syncat", ValueKind::Filled, "", "Schedule of a synchronisation.")
-        .support(SettingSupport::Later),
+        .support(SettingSupport::Lacking("because Havre replicates continuously"))
+        .live(),
 ];
 
 static REPLICATED: E = E::new("replicated", "Names one directory to replicate.")
@@ -521,7 +524,7 @@ static REPLICATED: E = E::new("replicated", "Names one directory to replicate.")
     ])
     .children(&[&NOTREPLICATED, &TOCHECK]);
 
-static NOTREPLICATED: E = E::new("notreplicated", "Excludes files from replication.")
+static NOTREPLICATED: E = E::new("notreplicated", "Excludes files from replication. Linux only.")
     .occurs(ElementOccurrence::Many)
     .attributes(&[
         A::optional("path", ValueKind::RelativePath, "", "Path to exclude from replication."),
@@ -580,21 +583,4 @@ static VAR: E = E::new("var", "Sets an environment variable for the module's scr
     .attributes(&[
         A::required("name", ValueKind::Name, "Name of the variable."),
         A::required("value", ValueKind::Text, "Value of the variable."),
-    ]);
-
-static VHOST: E = E::new("vhost", "Gives the application a virtual host name.")
-    .support(SettingSupport::Later)
-    .children(&[&VIRTUALHOSTNAME]);
-
-static VIRTUALHOSTNAME: E = E::new("virtualhostname", "Defines one virtual host name.")
-    .occurs(ElementOccurrence::Many)
-    .attributes(&[
-        A::required("name", ValueKind::Name, "The virtual host name."),
-        A::optional("envfile", ValueKind::Filled, "", "File that the scripts read with `source`."),
-        A::default(
-            "when",
-            ValueKind::Choice(&["prim", "second", "both"]),
-            "prim",
-            "Role in which the virtual host name applies.",
-        ),
     ]);

@@ -233,11 +233,14 @@ fn a_module_without_user_gets_a_notice_that_no_script_will_run() {
 }
 
 #[test]
-fn unimplemented_elements_get_one_notice_and_are_still_validated() {
+fn virtual_host_names_and_lacking_replication_leave_the_digests_of_earlier_releases_unchanged() {
+    let plain = "<rfs><replicated dir=\"/d\"/></rfs>";
     let inside = "<vhost><virtualhostname name=\"v\"/><virtualhostname name=\"w\"/></vhost>";
-    let found = notices(&mirror(inside));
-    let later = found.iter().filter(|n| n.contains("is accepted but not implemented yet"));
-    assert_eq!(later.count(), 1, "{found:?}");
+    let rfs = plain.replace("<rfs", "<rfs scripts=\"on\" syncat=\"1 0 * * *\"");
+    let [plain, full] = [plain, &(rfs + inside)].map(|inner| accepted(&mirror(inner)).value);
+    assert_eq!(full.virtual_hosts.len(), 2);
+    assert_eq!(signature(&pair(), &plain), signature(&pair(), &full));
+    assert_eq!(revision(&pair(), &plain), revision(&pair(), &full));
     let wrong = mirror(&inside.replace("name=\"v\"", "name=\"v\" when=\"never\""));
     has(&errors(&wrong), "<virtualhostname> when=\"never\" is not allowed");
 }

@@ -230,6 +230,7 @@ mod tests {
             user_var: dir.to_owned(),
             variables: Vec::new(),
             logging: false,
+            envfiles: Vec::new(),
         }
     }
 

@@ -45,6 +45,7 @@ impl Module {
             user_var: root.join("uservar"),
             variables: vec![("DATABASE".to_owned(), "sales".to_owned())],
             logging: true,
+            envfiles: Vec::new(),
         };
         let path = root.join("bin/start_prim");
         fs::write(&path, start_prim).expect("the script is written");

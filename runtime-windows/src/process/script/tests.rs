@@ -43,6 +43,7 @@ impl TestModule {
             user_var,
             variables,
             logging: true,
+            envfiles: Vec::new(),
         };
         Self { place, _directory: directory }
     }

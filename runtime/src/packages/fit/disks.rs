@@ -37,11 +37,6 @@ pub(super) fn check(
         report(Severity::Error, &surplus.dir.to_string_lossy(), &message, remedy);
     }
     let all = || rfs.directories.iter();
-    if all().any(|one| !one.excluded_paths.is_empty() || !one.excluded_names.is_empty()) {
-        let message = "<notreplicated> has no effect: a virtual disk is replicated as a whole";
-        let remedy = "keep node-specific files outside the replicated directory";
-        report(Severity::Notice, "<notreplicated", message, remedy);
-    }
     if all().any(|one| one.direct == DirectWrites::Parallel) {
         let message = "directwrites has no effect: a virtual disk takes writes in parallel anyway";
         report(Severity::Notice, "directwrites", message, "it can be removed");

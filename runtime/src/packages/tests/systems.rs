@@ -104,16 +104,13 @@ fn the_port_of_virtual_disks_is_shared_with_nothing() {
 }
 
 #[test]
-fn virtual_disks_are_limited_in_number_and_replicated_whole() {
+fn virtual_disks_are_limited_in_number_and_take_writes_in_parallel() {
     let disks = |count: usize| {
         let all: String = (0..count).map(|n| format!("<replicated dir='c:/{n}'/>")).collect();
         mirror(&format!("<rfs>{all}</rfs>"))
     };
     assert_finds(Windows, &disks(DISKS_MAX), "");
     assert_finds(Windows, &disks(DISKS_MAX + 1), "error: each <replicated> is a virtual disk");
-    let partly = mirror("<rfs><replicated dir='c:/a'><notreplicated path='b'/></replicated></rfs>");
-    assert_finds(Windows, &partly, "notice: <notreplicated> has no effect");
-    assert_finds(Linux, &partly.replace("c:", ""), "");
     let parallel = mirror("<rfs><replicated dir='c:/a' directwrites='parallel'/></rfs>");
     assert_finds(Windows, &parallel, "notice: directwrites has no effect");
     assert_finds(Linux, &parallel.replace("c:", ""), "");

@@ -35,6 +35,7 @@ use crate::{
     iscsi::IscsiPortal,
     network::cluster::random,
     volume::{
+        bandwidth::{self, BandwidthMeter},
         listener::TargetConnection,
         traffic::{self, TrafficCounters},
         verification::{SourceVerification, VerificationStep},
@@ -48,6 +49,7 @@ pub(super) struct SourceHost {
     peer: TargetConnection,
     kept: KeptFrames,
     traffic: Arc<TrafficCounters>,
+    meter: Arc<BandwidthMeter>,
     verification: SourceVerification,
     pub(super) workers: DiskWorkers,
 }
@@ -77,6 +79,7 @@ pub(super) fn start(
         peer: TargetConnection::new(settings.link.clone()),
         kept: KeptFrames::new(),
         traffic: traffic::of(settings.module),
+        meter: bandwidth::meter_of(settings.module),
         verification: SourceVerification::new(setup),
         workers,
     };
@@ -213,7 +216,11 @@ impl BlockSourceHost for SourceHost {
     }
 
     fn ship(&mut self, seq: Seq, element: StreamElement, payload: [&[u8]; 2]) {
-        self.traffic.sent(payload[0].len() + payload[1].len());
+        let bytes = payload[0].len() + payload[1].len();
+        self.traffic.sent(bytes);
+        if matches!(element, StreamElement::Item { .. }) {
+            self.meter.count_resync(bytes);
+        }
         self.kept.push(seq, element, payload);
     }
 

@@ -57,6 +57,7 @@ impl TestCa {
             peer,
             whereabouts: PeerAddresses::default(),
             renewal: Default::default(),
+            meter: None,
         }
     }
 }

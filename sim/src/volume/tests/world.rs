@@ -38,6 +38,7 @@ fn rfs(contract: BarrierAcknowledgement, write: WriteMode) -> RfsConfig {
         acl: false,
         disk: Default::default(),
         verify_period: None,
+        lacking: Default::default(),
         port: None,
         lock_timeout: Duration::from_secs(2),
         send_timeout: Duration::from_secs(1),

@@ -11,7 +11,7 @@ use havre_core::{
     },
 };
 use havre_replication::driver::SourceDriver as _;
-use havre_runtime::volume::{listener::TargetConnection, stream::OutgoingFrame};
+use havre_runtime::volume::{bandwidth, listener::TargetConnection, stream::OutgoingFrame};
 
 use super::{PendingOperation, SourceDataPath};
 
@@ -185,7 +185,9 @@ impl SourceDataPath {
     /// Sends the resync step that is currently being submitted to the state machine.
     pub(super) fn ship_step(&mut self, seq: Seq) {
         let step = self.copying.step.take().expect("a step is shipped while it is being submitted");
-        self.state.meter.counters.sent(step.body.len() + step.payload.len());
+        let bytes = step.body.len() + step.payload.len();
+        self.state.meter.counters.sent(bytes);
+        bandwidth::meter_of(self.settings.module).count_resync(bytes);
         // Replies arrive in the order of the requests, so a step need not name its item.
         let element = StreamElement::Item { item: ItemKey::default(), body: step.body };
         let payload = match step.payload.len() {

@@ -55,6 +55,7 @@ impl TestVolume {
             acl: true,
             disk: Default::default(),
             verify_period: None,
+            lacking: Default::default(),
             port: None,
             lock_timeout: Duration::from_secs(10),
             send_timeout: Duration::from_secs(5),
