@@ -138,8 +138,8 @@ pub trait Commands {
         bail!("not available on this system")
     }
 
-    /// Runs `havre volume adopt` for a directory that has no image yet.
-    fn adopt(&self, _state_dir: &Path, _disk: &ConfiguredDisk, _size: Option<u64>) -> Result<()> {
+    /// Runs `havre volume adopt` for directories that have no image yet, each with its size.
+    fn adopt(&self, _disks: &[(ConfiguredDisk, Option<u64>)]) -> Result<()> {
         bail!("this system replicates directories directly and needs no virtual disk for them")
     }
 

@@ -14,10 +14,7 @@ use havre_runtime::{
     packages::{ConfiguredDisk, ModuleFolders},
     system::store::StateLock,
     terminal::{bytes, print},
-    volume::block::{
-        BlockSettings, DISK_BYTES_MAX, DiskAccess, DiskImage, HEADER_BYTES, ImageOpener,
-        image_paths,
-    },
+    volume::block::{BlockSettings, DiskAccess, DiskImage, HEADER_BYTES, ImageOpener, size},
 };
 
 use super::{Commands, ModuleArg};
@@ -27,15 +24,18 @@ pub(super) enum VolumeCommand {
     /// Move the files of a replicated directory onto a new virtual disk (Windows).
     #[command(
         after_help = "Run this once, on the node that has the correct data, while the application \
-            is stopped.\nExample: havre volume adopt D:\\data --size 200G"
+            is stopped. Without a directory, the command moves all directories of the module, and \
+            changes none of them before all are copied.\n\
+            Example: havre volume adopt D:\\data --size 200G"
     )]
     Adopt {
         #[command(flatten)]
         disk: DiskArgs,
         /// The size of the disk, such as 512M, 200G or 2T. The default is the size of the drive
-        /// that holds the directory.
-        #[arg(long, value_parser = size)]
-        size: Option<u64>,
+        /// that holds the directory. Give the option once for all directories, or once for each in
+        /// the order of the configuration.
+        #[arg(long, value_parser = size::parse)]
+        size: Vec<u64>,
     },
     /// Create an empty disk for a module with `<rfs type="block">`.
     #[command(after_help = "Run this once, on the node that will be the first primary. The other \
@@ -68,7 +68,7 @@ pub(super) struct SizedDiskArgs {
     disk: DiskArgs,
     /// The size of the disk, such as 512M, 200G or 2T. The image occupies space only for the data
     /// that is written.
-    #[arg(long, value_parser = size)]
+    #[arg(long, value_parser = size::parse)]
     size: u64,
 }
 
@@ -78,15 +78,7 @@ pub(super) fn run<C: Commands>(
     command: &VolumeCommand,
 ) -> Result<ExitCode> {
     match command {
-        VolumeCommand::Adopt { disk, size } => {
-            let disk = disk.one(state_dir)?;
-            ensure!(
-                disk.kind != ReplicatedKind::Block,
-                "a block volume has no files to adopt: use `create`"
-            );
-            remove_empty_image(&disk, C::IMAGES)?;
-            commands.adopt(state_dir, &disk, *size)?;
-        }
+        VolumeCommand::Adopt { disk, size } => adopt(commands, disk.all(state_dir)?, size)?,
         VolumeCommand::Create(args) => create(&args.disk.one(state_dir)?, C::IMAGES, args.size)?,
         VolumeCommand::Grow(args) => grow(&args.disk.one(state_dir)?, C::IMAGES, args.size)?,
         VolumeCommand::List(args) => {
@@ -105,15 +97,8 @@ pub(super) fn run<C: Commands>(
 impl DiskArgs {
     fn all(&self, state_dir: &Path) -> Result<Vec<ConfiguredDisk>> {
         let membership = ClusterMembership::load(state_dir)?;
-        let mut disks = Vec::new();
-        for module in ModuleFolders::of(state_dir).active(membership.config())?.into_values() {
-            let Some(rfs) = &module.config.rfs else { continue };
-            let images = image_paths(&module.config).into_iter().zip(0..=u8::MAX);
-            for (replicated, (image, number)) in rfs.directories.iter().zip(images) {
-                let (module, dir) = (module.clone(), replicated.dir.clone());
-                disks.push(ConfiguredDisk { module, kind: rfs.disk.kind, number, dir, image });
-            }
-        }
+        let modules = ModuleFolders::of(state_dir).active(membership.config())?;
+        let mut disks: Vec<_> = modules.values().flat_map(ConfiguredDisk::all_of).collect();
         let element = if cfg!(windows) { "<replicated>" } else { "<rfs type=\"block\">" };
         ensure!(
             !disks.is_empty(),
@@ -176,6 +161,31 @@ fn remove_empty_image(disk: &ConfiguredDisk, open: ImageOpener) -> Result<()> {
     Ok(())
 }
 
+/// Adopts those of `disks` that an earlier attempt has not adopted. `disks` is not empty.
+fn adopt<C: Commands>(commands: &C, disks: Vec<ConfiguredDisk>, sizes: &[u64]) -> Result<()> {
+    let (first, all) = (&disks[0], listed(&disks));
+    ensure!(
+        disks.iter().all(|disk| disk.module.name == first.module.name),
+        "several disks match; name a module with -m, or one of the directories: {all}"
+    );
+    ensure!(
+        first.kind != ReplicatedKind::Block,
+        "a block volume has no files to adopt: use `create`"
+    );
+    ensure!(
+        sizes.len() <= 1 || sizes.len() == disks.len(),
+        "give --size once, or once for each of: {all}"
+    );
+    let mut sizes = sizes.iter().copied().cycle();
+    let mut wanted: Vec<_> = disks.into_iter().map(|disk| (disk, sizes.next())).collect();
+    // If nothing is left to do, keep the disks, so that the error below says why.
+    if !wanted.iter().all(|(disk, _)| disk.is_adopted()) {
+        wanted.retain(|(disk, _)| !disk.is_adopted());
+    }
+    wanted.iter().try_for_each(|(disk, _)| remove_empty_image(disk, C::IMAGES))?;
+    commands.adopt(&wanted)
+}
+
 fn create(disk: &ConfiguredDisk, open: ImageOpener, size: u64) -> Result<()> {
     let (place, name) = (disk.image.display(), &disk.module.name);
     ensure!(disk.kind == ReplicatedKind::Block, "a directory needs a formatted disk: use `adopt`");
@@ -212,34 +222,4 @@ fn show(disk: &ConfiguredDisk, state_dir: &Path) -> Result<()> {
         format!("LUN {} of {} at {}", disk.number, access.target, access.portal)
     });
     print(&format!("{}: {}, {size}, {served}\n", disk.module.name, disk.image.display()))
-}
-
-fn size(text: &str) -> Result<u64> {
-    let text = text.trim().to_ascii_uppercase();
-    let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(0));
-    let unit: Option<u64> = match unit.trim() {
-        "M" | "MB" | "MIB" => Some(1 << 20),
-        "G" | "GB" | "GIB" => Some(1 << 30),
-        "T" | "TB" | "TIB" => Some(1 << 40),
-        _ => None,
-    };
-    let size = unit.and_then(|unit| unit.checked_mul(number.parse().ok()?));
-    let wrong =
-        || format!("write a whole number with its unit, from 1M to {}T", DISK_BYTES_MAX >> 40);
-    size.filter(|size| (1..=DISK_BYTES_MAX).contains(size)).with_context(wrong)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_size_has_a_unit_and_limits() {
-        for (text, bytes) in [("1M", 1 << 20), ("40 gb", 40 << 30), ("16TiB", DISK_BYTES_MAX)] {
-            assert_eq!(size(text).ok(), Some(bytes));
-        }
-        for text in ["", "40", "0G", "1.5G", "-1G", "17T", "G", "99999999999999999T", "4é"] {
-            assert!(size(text).is_err(), "{text}");
-        }
-    }
 }

@@ -58,8 +58,8 @@ impl Commands for WindowsCommands {
         Ok(ExitCode::SUCCESS)
     }
 
-    fn adopt(&self, state_dir: &Path, disk: &ConfiguredDisk, size: Option<u64>) -> Result<()> {
-        disk::adopt(state_dir, disk, size)
+    fn adopt(&self, disks: &[(ConfiguredDisk, Option<u64>)]) -> Result<()> {
+        disk::adopt(disks)
     }
 
     fn selftest(&self, args: &SelftestArgs) -> Result<ExitCode> {

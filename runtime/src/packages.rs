@@ -74,6 +74,7 @@ use crate::{
         plain,
         store::StoreError,
     },
+    volume::block::{HEADER_BYTES, image_paths},
 };
 
 /// The path, within an active folder, of the configuration with its macros expanded.
@@ -178,6 +179,29 @@ pub struct ConfiguredDisk {
     pub number: u8,
     pub dir: PathBuf,
     pub image: PathBuf,
+}
+
+impl ConfiguredDisk {
+    pub fn all_of(module: &InstalledModule) -> Vec<Self> {
+        let Some(rfs) = &module.config.rfs else { return Vec::new() };
+        let images = image_paths(&module.config).into_iter().zip(0..=u8::MAX);
+        let disk = |(replicated, (image, number)): (&config::module::ReplicatedConfig, _)| {
+            let (module, dir) = (module.clone(), replicated.dir.clone());
+            Self { module, kind: rfs.disk.kind, number, dir, image }
+        };
+        rfs.directories.iter().zip(images).map(disk).collect()
+    }
+
+    /// Returns whether the directory is still an ordinary folder, and not a junction to its disk.
+    pub fn is_plain_folder(&self) -> bool {
+        self.dir.symlink_metadata().is_ok_and(|facts| facts.is_dir())
+    }
+
+    /// Returns whether the directory's files have moved onto the disk. An image alone does not show
+    /// that, because it may be left from an earlier module.
+    pub fn is_adopted(&self) -> bool {
+        !self.is_plain_folder() && self.image.metadata().is_ok_and(|it| it.len() > HEADER_BYTES)
+    }
 }
 
 /// A module's parsed configuration, from either its active or its installed folder.

@@ -79,14 +79,19 @@ pub(crate) fn fence(state_dir: &Path, module: &InstalledModule) {
 }
 
 /// Implements `havre volume adopt`.
-pub fn adopt(_state_dir: &Path, disk: &ConfiguredDisk, size: Option<u64>) -> Result<()> {
-    let places = disk.module.config.rfs.as_ref().map(DiskPlace::all).unwrap_or_default();
-    let place = places
-        .get(usize::from(disk.number))
-        .context("the disk does not belong to a replicated directory")?;
+pub fn adopt(disks: &[(ConfiguredDisk, Option<u64>)]) -> Result<()> {
+    let Some((ConfiguredDisk { module, .. }, _)) = disks.first() else { return Ok(()) };
+    let places = module.config.rfs.as_ref().map(DiskPlace::all).unwrap_or_default();
     // Ignore output errors, so that the copy continues even if the output is closed.
     let report = &|line| drop(say(line));
-    DiskAdoption { host: Arc::new(NativeDisks), place, report }.run(size)?;
-    let (dir, name) = (place.dir.display(), &disk.module.name);
-    say(format!("{dir} shows its files while this node is primary. Next: havre prim -m {name}"))
+    let mut adoptions = Vec::new();
+    for (disk, size) in disks {
+        let place = places.get(usize::from(disk.number));
+        let place = place.context("the disk does not belong to a replicated directory")?;
+        adoptions.push((DiskAdoption { host: Arc::new(NativeDisks), place, report }, *size));
+    }
+    adoption::run_all(&adoptions)?;
+    let name = &module.name;
+    report(format!("The files show while this node is primary. Next: havre prim -m {name}"));
+    Ok(())
 }

@@ -19,6 +19,7 @@ mod quarantine;
 mod role;
 mod settings;
 mod shipping;
+pub mod size;
 mod source;
 mod target;
 #[cfg(test)]

@@ -19,7 +19,7 @@ use havre_core::effect::VolumeRequest;
 use havre_runtime::{
     system::store,
     terminal::bytes,
-    volume::block::{BlockSettings, BlockVolume, DISK_BYTES_MAX, DiskAccess, DiskImage},
+    volume::block::{BlockSettings, BlockVolume, DiskAccess, DiskImage, size::USUAL_BYTES_MAX},
 };
 
 use super::{
@@ -32,13 +32,6 @@ use super::{
 };
 use crate::storage::image::{self, resident::ResidentMemory};
 
-/// The space that an empty disk needs: for the partition tables, for Windows' reserved partition,
-/// and for the log and metadata of NTFS.
-const EMPTY_DISK_BYTES: u64 = 128 << 20;
-/// The largest default size of a disk. The image, including its header, must fit into one file on
-/// an NTFS with the default cluster size.
-const USUAL_BYTES_MAX: u64 = DISK_BYTES_MAX - (1 << 30);
-
 pub(crate) struct DiskAdoption<'a> {
     pub(crate) host: Arc<dyn DiskHost>,
     pub(crate) place: &'a DiskPlace,
@@ -46,17 +39,52 @@ pub(crate) struct DiskAdoption<'a> {
     pub(crate) report: &'a dyn Fn(String),
 }
 
+/// Adopts directories, each with the wanted size of its disk. No directory changes before all of
+/// them are copied, so that the application can run again after a failed copy.
+pub(crate) fn run_all(all: &[(DiskAdoption<'_>, Option<u64>)]) -> Result<()> {
+    security::act_as_backup_program();
+    let _claims: Vec<_> = all.iter().map(|(one, _)| one.claim()).collect::<Result<_>>()?;
+    let mut copied = Vec::new();
+    let filled = all.iter().try_for_each(|(one, size)| {
+        copied.extend(one.fill(*size)?.map(|survey| (&one.place.dir, survey)));
+        Ok(())
+    });
+    let filled = filled.and_then(|()| {
+        copied.iter().try_for_each(|(dir, survey)| {
+            let changed = "files changed during the copy: stop the application";
+            ensure!(TreeSurvey::of(dir)? == *survey, "{}: {changed}", dir.display());
+            Ok(())
+        })
+    });
+    let done = filled.context("no directory was changed").and_then(|()| {
+        let finished = all.iter().try_for_each(|(one, _)| one.finish());
+        finished.context("nothing is lost; run the command again")
+    });
+    all.iter().for_each(|(one, _)| one.tidy());
+    done
+}
+
 impl DiskAdoption<'_> {
-    pub(crate) fn run(&self, size: Option<u64>) -> Result<()> {
-        let Self { host, place, report } = self;
-        let (dir, image, filled) = (place.dir.display(), place.image(), self.file("filled.img"));
-        security::act_as_backup_program();
+    pub(crate) fn run(self, size: Option<u64>) -> Result<()> {
+        run_all(&[(self, size)])
+    }
+
+    fn claim(&self) -> Result<fs::File> {
         self.disks().inspect()?;
-        let _claim = place.claim()?;
+        let (claim, image) = (self.place.claim()?, self.place.image());
         ensure!(!image.try_exists()?, "{} already exists", image.display());
+        Ok(claim)
+    }
+
+    /// Makes `filled.img`. Returns the survey of the files that were copied, or `None` if an
+    /// earlier attempt has already moved them away.
+    fn fill(&self, size: Option<u64>) -> Result<Option<TreeSurvey>> {
+        let Self { host, place, report } = self;
+        let (dir, filled) = (place.dir.display(), self.file("filled.img"));
         match place.inspect(&**host)? {
             content if content != PlaceContent::Files && filled.try_exists()? => {
                 report("finishing an adoption that was interrupted".into());
+                Ok(None)
             }
             PlaceContent::Missing => bail!("{dir} is missing: create it, or put the data there"),
             PlaceContent::Junction => bail!(
@@ -66,15 +94,23 @@ impl DiskAdoption<'_> {
             ),
             PlaceContent::Empty | PlaceContent::Files => {
                 let made = self.make(size, &filled).inspect_err(|_| drop(self.clear()));
-                made.with_context(|| format!("{dir} was not changed"))?;
+                made.map(Some).with_context(|| format!("cannot copy {dir}"))
             }
         }
-        let finished = place.take(&**host, report).and_then(|()| rename_durably(&filled, &image));
-        if finished.is_ok() || matches!(place.inspect(&**host), Ok(PlaceContent::Files)) {
+    }
+
+    fn finish(&self) -> Result<()> {
+        self.place.take(&*self.host, self.report)?;
+        rename_durably(&self.file("filled.img"), &self.place.image())
+    }
+
+    /// Removes the working files, unless the next attempt needs them to finish.
+    fn tidy(&self) {
+        let content = self.place.inspect(&*self.host);
+        if self.place.image().exists() || matches!(content, Ok(PlaceContent::Files)) {
             // Leftover files only waste space, so errors are ignored.
             let _ = self.clear();
         }
-        finished.context("nothing is lost; run the command again")
     }
 
     fn file(&self, name: &str) -> PathBuf {
@@ -99,7 +135,7 @@ impl DiskAdoption<'_> {
         DiskAttachment::new(Arc::clone(&self.host), target, &settings.notes, places)
     }
 
-    fn make(&self, size: Option<u64>, filled: &Path) -> Result<()> {
+    fn make(&self, size: Option<u64>, filled: &Path) -> Result<TreeSurvey> {
         let (disks, draft, dir) = (self.disks(), self.file("draft.img"), &self.place.dir);
         disks.detach(DismountKind::Forced)?;
         self.clear()?;
@@ -125,11 +161,7 @@ impl DiskAdoption<'_> {
         compared.and(disks.detach(DismountKind::Orderly))?;
         volume.send_command_and_wait(VolumeRequest::Close { clean: true })?;
         drop(volume);
-        ensure!(
-            TreeSurvey::of(dir)? == survey,
-            "files changed during the copy: stop the application"
-        );
-        rename_durably(&draft, filled)
+        rename_durably(&draft, filled).map(|()| survey)
     }
 }
 
@@ -139,8 +171,7 @@ fn rename_durably(from: &Path, to: &Path) -> Result<()> {
     renamed.with_context(|| to.display().to_string())
 }
 
-pub(super) fn size_for(files: u64, drive: DriveRoom, wanted: Option<u64>) -> Result<u64> {
-    let needed = files + EMPTY_DISK_BYTES;
+pub(super) fn size_for(needed: u64, drive: DriveRoom, wanted: Option<u64>) -> Result<u64> {
     let size = wanted.unwrap_or(drive.total.min(USUAL_BYTES_MAX) >> 20 << 20);
     let (text, free) = (bytes(needed), bytes(drive.free));
     ensure!(

@@ -13,7 +13,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail, ensure};
-use havre_runtime::terminal::bytes;
+use havre_runtime::{terminal::bytes, volume::block::size};
 use windows_sys::Win32::{
     Foundation::{ERROR_SHARING_VIOLATION, HANDLE},
     Storage::FileSystem::{
@@ -29,8 +29,6 @@ use super::{
 use crate::win32::{check, is_code, wide};
 
 const REPORT_PERIOD: Duration = Duration::from_secs(2);
-/// The overhead of one entry: a record in the master file table, and the unused end of a cluster.
-const ENTRY_BYTES: u64 = 8 << 10;
 const COMPARED_BYTES: u64 = 1 << 20;
 
 /// A summary of a directory tree. The summary changes if a name changes, or if a file's size or
@@ -60,9 +58,9 @@ impl TreeSurvey {
         Ok(Self { entries, bytes, digest: digest.finalize() })
     }
 
-    /// Returns an upper bound for the space that a copy of the tree needs.
+    /// Returns an upper bound for the size of the disk that a copy of the tree needs.
     pub(super) fn room(&self) -> u64 {
-        self.bytes + self.entries * ENTRY_BYTES
+        size::needed_for(self.bytes, self.entries)
     }
 }
 

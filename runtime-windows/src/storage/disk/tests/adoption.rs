@@ -7,7 +7,12 @@ use std::{
 };
 
 use super::{model::ModelFault, *};
-use crate::storage::disk::{adoption::size_for, host::DiskHost, native::DriveRoom, security};
+use crate::storage::disk::{
+    adoption::{run_all, size_for},
+    host::DiskHost,
+    native::DriveRoom,
+    security,
+};
 
 #[track_caller]
 fn assert_adopted(TestSite { host, place, .. }: &TestSite) {
@@ -102,6 +107,28 @@ fn a_copy_that_differs_never_becomes_the_disk() -> Result<()> {
 }
 
 #[test]
+fn of_several_directories_none_changes_before_all_are_copied() -> Result<()> {
+    let sites = [TestSite::new()?, TestSite::new()?];
+    let adopt = |sizes: [u64; 2], report: &dyn Fn(String)| {
+        let all = sites.iter().zip(sizes).map(|(TestSite { host, place, .. }, size)| {
+            (DiskAdoption { host: host.clone(), place, report }, Some(size))
+        });
+        run_all(&all.collect::<Vec<_>>())
+    };
+    assert_refused(adopt([SIZE, 1 << 20], &drop), "larger --size");
+    sites.iter().for_each(assert_untouched);
+    let (second, late) = (format!("scanning {}", sites[1].place.dir.display()), "late");
+    let meddle =
+        |line| drop((line == second).then(|| fs::write(sites[0].place.dir.join(late), "")));
+    assert_refused(adopt([SIZE; 2], &meddle), "files changed during the copy");
+    sites.iter().for_each(assert_untouched);
+    adopt([SIZE; 2], &drop)?;
+    sites.iter().for_each(assert_adopted);
+    assert!(sites[0].host.newest_data().join(late).exists());
+    Ok(())
+}
+
+#[test]
 fn a_busy_or_wrong_directory_is_refused_before_a_disk_is_created() -> Result<()> {
     let site = TestSite::new()?;
     let DiskPlace { dir, .. } = &site.place;
@@ -133,6 +160,6 @@ fn a_busy_or_wrong_directory_is_refused_before_a_disk_is_created() -> Result<()>
 fn disk_and_drive_must_have_space_for_the_files() {
     let drive = DriveRoom { free: 2 << 30, total: (8 << 30) + 512 };
     assert_eq!(size_for(1 << 30, drive, None).ok(), Some(8 << 30));
-    assert_refused(size_for(1 << 30, drive, Some(1 << 30)).map(drop), "larger --size");
-    assert_refused(size_for(2 << 30, drive, None).map(drop), "free some space");
+    assert_refused(size_for(1 << 30, drive, Some(1 << 29)).map(drop), "larger --size");
+    assert_refused(size_for(3 << 30, drive, None).map(drop), "free some space");
 }
