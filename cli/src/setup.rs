@@ -71,6 +71,10 @@ pub(crate) struct SetupCommand {
     /// other server's, or the other server's disk may fill up with quarantined files.
     #[arg(long, requires = "what")]
     confirm: bool,
+    /// On Windows, the size of the virtual disk for a replicated folder, such as 200G. Give it once
+    /// for all folders, or once for each. By default, the disks share most of the free space.
+    #[arg(long, requires = "what")]
+    size: Vec<String>,
     /// Ask questions even if standard input is not a terminal.
     #[arg(long)]
     ask: bool,

@@ -8,7 +8,8 @@
 //!    pages, the plan is stored in [`drafts`].
 //! 4. [`checks`]: each server reports a [`survey`], which is checked. Some problems have an
 //!    automatic [`repair`].
-//! 5. [`protect`]: the module is installed, and started with the data of the chosen server.
+//! 5. [`protect`]: the module is installed, and started with the data of the chosen server. On
+//!    Windows, that data first moves onto virtual [`disks`].
 //!
 //! From step 2 on, the set-up is a client of the nodes' APIs (see [`site`]). [`crate::machine`]
 //! defines what it needs from the operating system.
@@ -18,6 +19,7 @@
 pub mod applications;
 mod blanks;
 pub mod checks;
+pub mod disks;
 mod drafts;
 pub mod evacuation;
 pub mod joining;
@@ -27,6 +29,7 @@ pub mod protect;
 mod question;
 pub mod repair;
 pub mod site;
+mod start;
 pub mod survey;
 pub mod words;
 
@@ -39,6 +42,7 @@ use thiserror::Error;
 use crate::{page::answer::FormRefusal, routes::RouteTable};
 
 pub(crate) fn routes(table: &mut RouteTable) {
+    disks::job::routes(table);
     evacuation::routes(table);
     pages::routes(table);
     repair::routes(table);

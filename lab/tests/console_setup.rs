@@ -45,7 +45,7 @@ fn with_postgresql() -> OperatedCluster {
 }
 
 #[track_caller]
-fn submit(page: &Tab, fields: &[(&str, &str)], expected: &str) {
+pub(crate) fn submit(page: &Tab, fields: &[(&str, &str)], expected: &str) {
     fields.iter().for_each(|(name, text)| page.fill(&format!("[name='{name}']"), text));
     page.click(SUBMIT);
     page.wait_for_text(expected);
@@ -149,7 +149,7 @@ fn answer_questions_and_apply_fixes(site: &OperatedCluster, page: &Tab, second: 
     site.shell(0, "cd /etc/postgresql/*/main && grep anna pg_hba.conf && ls *.before-havre-*");
 }
 
-fn upload(page: &Tab, bytes: &[u8]) {
+pub(crate) fn upload(page: &Tab, bytes: &[u8]) {
     page.wait_for("[type=file]");
     page.eval(&format!(
         "{{ const chosen = new DataTransfer(); \

@@ -88,6 +88,7 @@ mod windows_modules;
 mod wine_disk;
 mod wine_pair;
 mod wine_service;
+mod wine_setup;
 mod wine_support;
 
 use std::{fs, path::Path};

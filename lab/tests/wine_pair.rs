@@ -123,7 +123,9 @@ fn module_new_and_the_set_up_make_modules_for_windows() {
     let folder = wine.module("files", &[("conf/userconfig.xml", &xml)]);
     wine.does(0, &format!(r"module package --from {folder} c:\files.safe"));
     let set_up = r"setup --package c:\files.safe --repair --keep node2";
-    wine.refuses(0, set_up, r"on node2: havre volume adopt c:\files; havre -H node2 prim");
+    wine.refuses(0, &format!("{set_up} --size 1M"), r"The disk for c:\files needs at least 128M");
+    // The move onto a disk begins, and fails because wine has no iSCSI initiator.
+    wine.refuses(0, &format!("{set_up} --size 200M"), "Your folders are unchanged");
 }
 
 #[test]

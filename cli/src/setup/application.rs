@@ -9,8 +9,9 @@ use havre_console::{
     setup::{
         applications::{APPLICATIONS, KnownApplication},
         checks::RepairOffer,
+        disks::{self, job},
         plan::{PlannedModule, SetupPlan, virtual_addresses},
-        protect::CheckedPlan,
+        protect::{CheckedPlan, KeptData},
         repair,
         site::SetupSite,
         survey::FoundApplications,
@@ -51,7 +52,12 @@ pub(super) async fn protect(
         }
         None => String::new(),
     };
-    checked.protect(site, &keep, args.confirm).await?;
+    let sizes = choose_sizes(args, dialogue, &checked)?;
+    let choice = KeptData { keep, is_confirmed: args.confirm, sizes };
+    checked.protect(site, &choice).await?;
+    if !checked.disks().folders.is_empty() {
+        follow_adoption(site, &choice.keep, &checked.module.name).await?;
+    }
     follow(site, &checked.module).await
 }
 
@@ -184,10 +190,48 @@ fn choose_data(
             }
         }
     }
-    say(words::other_is_replaced(EN))?;
+    say(checked.replacement(EN))?;
     let read =
         |typed: &str| checked.check_choice(site, typed, args.confirm).map(|()| typed.to_owned());
     dialogue.until(&words::type_name(EN), "--keep", "", read)
+}
+
+fn choose_sizes(
+    args: &SetupCommand,
+    dialogue: Dialogue,
+    checked: &CheckedPlan,
+) -> Result<Vec<String>> {
+    let sizing = checked.disks();
+    if sizing.folders.is_empty() || !args.size.is_empty() {
+        return Ok(args.size.clone());
+    }
+    say(disks::words::size_help(EN))?;
+    let ask = |folder: &String| {
+        let read = |typed: &str| disks::read_size(EN, folder, typed).map(|_| typed.to_owned());
+        dialogue.until(&disks::words::size(EN, folder), "--size", &sizing.usual(folder), read)
+    };
+    sizing.folders.iter().map(ask).collect()
+}
+
+/// Prints the progress of the job that moves the folders onto virtual disks, until it has ended.
+async fn follow_adoption(site: &SetupSite, node: &str, name: &str) -> Result<()> {
+    say(format!("{}.", disks::words::moving(EN, name, node)))?;
+    let mut last = String::new();
+    while let Some(status) = job::unfinished(site, node).await?.remove(name) {
+        if !status.is_running {
+            let [cause, state] = status.outcome(EN, node);
+            bail!(
+                "{cause}\n{state}\nTry again on the console's page /setup, or run on {node}: havre \
+                 volume adopt -m {name}; havre prim -m {name}"
+            );
+        }
+        if status.progress != last {
+            last = status.progress;
+            say(format!("  {last}"))?;
+        }
+        tokio::time::sleep(PROGRESS_PERIOD).await;
+    }
+    Ok(())
 }
 
 /// Waits until the module is protected or needs manual action. Meanwhile, prints the verdict

@@ -4,6 +4,7 @@
 mod application;
 mod check;
 mod data;
+mod disks;
 mod progress;
 
 use axum::{
@@ -57,6 +58,7 @@ pub(super) fn routes(table: &mut RouteTable) {
     add("/setup/settings", once(get(application::questions)).post(application::answer));
     add("/setup/check", once(get(check::show)).post(check::repair));
     add("/setup/data", once(get(data::show)).post(data::protect));
+    add("/setup/disks/{node}/{name}", get(disks::show).post(disks::repeat));
     add("/setup/protected/{name}", get(progress::show));
 }
 

@@ -2,16 +2,15 @@
 //! `havre module config`, `prim` and `second`. The step can be repeated as long as the module has
 //! never run.
 
-use std::{fs, time::Duration};
+use std::fs;
 
 use havre_core::{
-    config::module::ReplicatedKind, effect::ModuleCommand, ids::ModuleId,
-    replication::quarantine::CopyReplacement, status::State,
+    config::module::ReplicatedKind, ids::ModuleId, replication::quarantine::CopyReplacement,
+    status::State,
 };
 use havre_runtime::{
-    api::{command::word_of, distribution::PackageDistribution},
+    api::distribution::PackageDistribution,
     packages::{ModuleFolders, archive::CONFIGURATION},
-    system::host::quoted,
     volume::quarantine::QuarantineConsent,
 };
 
@@ -20,9 +19,11 @@ use super::{
     applications::ServicePart,
     blocking,
     checks::{self, SetupFinding},
+    disks::{DiskSizing, job, words::about_disks},
     plan::{PlannedModule, SetupPlan},
     repair::{self, SetupRepair},
-    site::{SetupSite, retry_for},
+    site::SetupSite,
+    start,
     survey::{self, ServerSurvey},
     words,
 };
@@ -32,9 +33,15 @@ use crate::{
     words::Language,
 };
 
-/// A refused start command is retried for this long. The nodes need that time to learn that their
-/// peers have the new module too.
-const COMMAND_WAIT_LIMIT: Duration = Duration::from_secs(15);
+/// The user's answers about the data of a mirror.
+pub struct KeptData {
+    /// The server whose data is kept.
+    pub keep: String,
+    /// Whether the other server's data may be replaced despite a warning.
+    pub is_confirmed: bool,
+    /// The sizes of the virtual disks on Windows, as the user has typed them.
+    pub sizes: Vec<String>,
+}
 
 /// A plan with the current surveys of its servers, and the findings of the checks.
 pub struct CheckedPlan {
@@ -67,10 +74,8 @@ async fn is_unfinished(site: &SetupSite, module: &PlannedModule) -> SetupResult<
         active.map(|active| fs::read(active.dir.join(CONFIGURATION))).transpose()
     });
     let is_same = active.await?.is_some_and(|bytes| bytes == module.text.as_bytes());
-    let nodes = site.ask(&module.members, |client| async move { client.status().await }).await?;
-    let all = nodes.iter().flat_map(|(_, snapshot)| &snapshot.node.modules);
-    let mut its = all.filter(|status| status.name == module.name);
-    Ok(is_same && its.all(|status| status.state == State::Stop && status.lineage.current.is_none()))
+    let its = start::statuses(site, &module.name, &module.members).await?;
+    Ok(is_same && its.iter().all(|(_, it)| it.state == State::Stop && it.lineage.current.is_none()))
 }
 
 impl CheckedPlan {
@@ -139,18 +144,16 @@ impl CheckedPlan {
         }
     }
 
-    /// Installs and starts the module. Returns when every server has accepted its start command.
-    /// `keep` and `is_confirmed` apply only to a mirror.
-    pub async fn protect(
-        &self,
-        site: &SetupSite,
-        keep: &str,
-        is_confirmed: bool,
-    ) -> SetupResult<()> {
+    /// Installs and starts the module. Returns when every server has accepted its start command. If
+    /// the module needs [`disks`](Self::disks), returns as soon as the job that fills them and
+    /// starts the module has begun. `choice` applies only to a mirror.
+    pub async fn protect(&self, site: &SetupSite, choice: &KeptData) -> SetupResult<()> {
+        let (name, keep) = (&self.module.name, choice.keep.as_str());
         self.check_passed(site)?;
         if self.module.is_mirror() {
-            self.check_choice(site, keep, is_confirmed)?;
+            self.check_choice(site, keep, choice.is_confirmed)?;
         }
+        let sizes = self.disks().take(site.language, keep, &choice.sizes)?;
         self.distribute(site).await?;
         if let Some((other, _)) = self.concern(site.language, keep) {
             let consent = QuarantineConsent::Quarantine;
@@ -159,23 +162,11 @@ impl CheckedPlan {
             let _ = site.client(other).confirm_resync(&self.module.name, consent).await;
         }
         repair::make(site, &self.stops()).await?;
-        let (name, commands) = (&self.module.name, self.commands(keep));
-        let line = |&(node, command)| format!("havre -H {node} {} -m {name}", word_of(command));
-        let mut by_hand = self.adoptions();
-        if !by_hand.is_empty() {
-            by_hand.extend(commands.iter().map(line));
-            return Err(words::adopt_first(site.language, name, keep, by_hand.join("; ")).into());
+        if !sizes.is_empty() {
+            return job::begin(site, keep, name, sizes).await;
         }
-        for (at, &(node, command)) in commands.iter().enumerate() {
-            let client = site.client(node);
-            if let Err(error) =
-                retry_for(COMMAND_WAIT_LIMIT, || client.give(name, command, None)).await
-            {
-                let rest = commands[at..].iter().map(line).collect::<Vec<_>>().join("; ");
-                return Err(words::not_started(site.language, name, node, error, rest).into());
-            }
-        }
-        Ok(())
+        let primary = self.module.is_mirror().then_some(keep);
+        start::module(site, name, &self.module.members, primary).await
     }
 
     async fn distribute(&self, site: &SetupSite) -> SetupResult<()> {
@@ -193,15 +184,17 @@ impl CheckedPlan {
         left.chain(failed).next().map_or(Ok(()), Err)
     }
 
-    /// Returns the commands that move folders onto virtual disks on Windows. The move can take
-    /// hours, so the user runs it in a terminal, which shows the progress.
-    fn adoptions(&self) -> Vec<String> {
+    /// Returns the folders that must move onto virtual disks. Only Windows has any.
+    pub fn disks(&self) -> DiskSizing<'_> {
         let kind = self.module.config.rfs.as_ref().map(|rfs| rfs.disk.kind);
-        if cfg!(unix) || kind != Some(ReplicatedKind::Directory) {
-            return Vec::new();
-        }
-        let adopt = |folder: &String| format!("havre volume adopt {}", quoted(folder));
-        self.module.folders().iter().map(adopt).collect()
+        let has_disks = cfg!(windows) && kind == Some(ReplicatedKind::Directory);
+        let folders = if has_disks { self.module.folders() } else { Vec::new() };
+        DiskSizing { folders, surveys: &self.surveys }
+    }
+
+    /// Says what happens to the data of the server that is not chosen.
+    pub fn replacement(&self, l: Language) -> String {
+        if self.disks().folders.is_empty() { words::other_is_replaced(l) } else { about_disks(l) }
     }
 
     fn stops(&self) -> Vec<(String, SetupRepair)> {
@@ -213,19 +206,5 @@ impl CheckedPlan {
             stops.extend(nodes.map(|node| (node.clone(), SetupRepair::StopService(name.clone()))));
         }
         stops
-    }
-
-    /// Returns the start command for each node, primary first. A secondary waits for its primary
-    /// automatically.
-    fn commands(&self, keep: &str) -> Vec<(&str, ModuleCommand)> {
-        let command = |node| match (self.module.is_mirror(), node == keep) {
-            (false, _) => ModuleCommand::Start,
-            (true, true) => ModuleCommand::Prim { full_resync: false, force: false },
-            (true, false) => ModuleCommand::Second { full_resync: false },
-        };
-        let mut all: Vec<_> =
-            self.module.members.iter().map(|n| (n.as_str(), command(n))).collect();
-        all.sort_by_key(|(node, _)| *node != keep);
-        all
     }
 }

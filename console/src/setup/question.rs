@@ -26,6 +26,8 @@ pub(super) enum AnswerKind {
     Ports,
     Services,
     Version,
+    /// The name of a virtual machine.
+    Guest,
     /// Whether a failover may lose acknowledged writes: `yes` or `no`.
     Loss,
     /// A value of an imported package. Only the package's author knows its meaning.
@@ -65,6 +67,7 @@ impl SetupQuestion {
             AnswerKind::Ports => words::ports(l),
             AnswerKind::Services => words::services(l),
             AnswerKind::Version => words::version(l),
+            AnswerKind::Guest => words::guest(l),
             AnswerKind::Loss => words::loss(l),
             AnswerKind::Text => self.setting.as_ref().map_or(self.name.clone(), |it| it.label(l)),
         }
@@ -78,6 +81,7 @@ impl SetupQuestion {
             AnswerKind::Port | AnswerKind::Ports => words::port_help(l),
             AnswerKind::Services => words::services_help(l),
             AnswerKind::Version => words::version_help(l),
+            AnswerKind::Guest => words::guest_help(l),
             AnswerKind::Loss => words::loss_help(l),
             AnswerKind::Text if self.is_address() => words::address_help(l),
             AnswerKind::Text => match self.setting.as_ref().filter(|it| !it.is_variable()) {
@@ -110,6 +114,7 @@ impl AnswerKind {
             Self::Port | Self::Version => number(typed.trim()),
             Self::Ports => each(number),
             Self::Services => each(service),
+            Self::Guest => is_plain(typed.trim(), "._- ()").then(|| typed.trim().to_owned()),
             Self::Loss => ["yes", "no"].contains(&typed.trim()).then(|| typed.trim().to_owned()),
             Self::Text => Some(typed.to_owned()),
         }

@@ -48,6 +48,17 @@ crate::words::words! {
         "Ein Server betreibt die Verwaltungsdienste; ihre Datenbank wird auf den anderen \
          repliziert."
         "Un servidor ejecuta los servicios de gestión y su base de datos se replica en el otro.";
+    about_guest()
+        "One server runs a virtual machine, and its disks are replicated to the other."
+        "Un serveur exécute une machine virtuelle ; ses disques sont répliqués sur l’autre."
+        "Ein Server betreibt eine virtuelle Maschine; ihre Platten werden auf den anderen \
+         repliziert."
+        "Un servidor ejecuta una máquina virtual y sus discos se replican en el otro.";
+    shut_guest_down()
+        "Shut the virtual machine down before you continue, because its disks must be copied."
+        "Arrêtez la machine virtuelle avant de continuer, car ses disques doivent être copiés."
+        "Fahren Sie die virtuelle Maschine zuerst herunter, denn ihre Platten werden kopiert."
+        "Apague la máquina virtual antes de continuar, porque hay que copiar sus discos.";
     web_site() "Website" "Site web" "Website" "Sitio web";
     about_web_site()
         "nginx serves one folder, which is replicated between the two servers."
@@ -173,6 +184,12 @@ crate::words::words! {
          virgules."
         "Die Dienstnamen in {MANAGER}, in Startreihenfolge und durch Kommas getrennt."
         "Los nombres de los servicios en {MANAGER}, en orden de inicio y separados por comas.";
+    guest() "Virtual machine" "Machine virtuelle" "Virtuelle Maschine" "Máquina virtual";
+    guest_help()
+        "Its name in Get-VM. It must be defined on both servers."
+        "Son nom dans Get-VM. Elle doit être définie sur les deux serveurs."
+        "Ihr Name in Get-VM. Sie muss auf beiden Servern definiert sein."
+        "Su nombre en Get-VM. Debe estar definida en ambos servidores.";
     version() "Version" "Version" "Version" "Versión";
     version_help()
         "The major version, such as 15." "La version majeure, par exemple 15."
@@ -311,15 +328,6 @@ crate::words::words! {
         "Review quarantined files" "Examiner les fichiers en quarantaine"
         "Dateien in Quarantäne prüfen" "Revisar los archivos en cuarentena";
     protect(name) "Protect {name}" "Protéger {name}" "{name} schützen" "Proteger {name}";
-    adopt_first(name, node, command)
-        "{name} is installed. To move its data onto a replicated disk and start it, stop the \
-         application, then run in PowerShell on {node}: {command}"
-        "{name} est installé. Pour placer ses données sur un disque répliqué et le démarrer, \
-         arrêtez l’application, puis lancez dans PowerShell sur {node} : {command}"
-        "{name} ist installiert. Für den Umzug der Daten auf eine replizierte Platte und den \
-         Start: Anwendung beenden, dann in PowerShell auf {node}: {command}"
-        "{name} está instalado. Para pasar sus datos a un disco replicado e iniciarlo, detenga la \
-         aplicación y ejecute en PowerShell en {node}: {command}";
     not_started(name, node, error, command)
         "{name} is installed, but was not started on {node} ({error}). Finish with: {command}"
         "{name} est installé, mais n’a pas démarré sur {node} ({error}). Terminez par : {command}"

@@ -8,7 +8,9 @@ use std::{
 use havre_core::config::module::ServiceMode;
 use havre_runtime::packages::archive::CONFIGURATION;
 
-use super::{ADDRESS, DIRECTORY, KnownApplication, SERVICES, named_services, with_folders};
+use super::{
+    ADDRESS, ApplicationNeeds, DIRECTORY, KnownApplication, SERVICES, named_services, with_folders,
+};
 use crate::setup::{
     question::{AnswerKind, SetupValues},
     words,
@@ -17,6 +19,13 @@ use crate::setup::{
 /// Lists the files of a template. Shared scripts are taken from `common`, because a checkout on
 /// Windows may have no symbolic links.
 macro_rules! template {
+    ($module:literal, own [$($own:literal),*]) => {
+        &[
+            (CONFIGURATION, template!($module, "/conf/userconfig.xml")),
+            ("bin/common.ps1", template!("common/common.ps1")),
+            $((concat!("bin/", $own), template!($module, "/bin/", $own)),)*
+        ]
+    };
     ($module:literal as $role:literal) => {
         template!($module as $role in ".cmd": "confcheck.cmd", "prestart.cmd")
     };
@@ -38,7 +47,7 @@ macro_rules! template {
     };
 }
 
-const FOLDER: (&str, AnswerKind, &str) = (DIRECTORY, AnswerKind::Folder, "");
+const FOLDER: (&str, AnswerKind, &str) = (DIRECTORY, AnswerKind::Folders, "");
 
 const ANY_SERVICE: KnownApplication = KnownApplication {
     key: "service",
@@ -70,7 +79,7 @@ const SQL_SERVER: KnownApplication = KnownApplication {
     about: words::about_database,
     template: template!("sqlserver" as "prim", parts ["sqlserver"]),
     questions: &[ADDRESS, SERVICES, FOLDER],
-    adapt: |text, _| text,
+    adapt: with_directories,
     find: || sql_server(&folder("ProgramFiles")?),
     ..ANY_SERVICE
 };
@@ -130,6 +139,18 @@ pub(super) const ON_WINDOWS: &[KnownApplication] = &[
         ..SQL_SERVER
     },
     KnownApplication {
+        key: "hyperv",
+        title: |_| "Hyper-V".to_owned(),
+        about: words::about_guest,
+        template: template!("hyperv", own ["check_guest.ps1", "confcheck.ps1", "guest.ps1",
+            "prestart.ps1", "start_prim.ps1", "stop_prim.ps1"]),
+        questions: &[("VM_NAME", AnswerKind::Guest, ""), FOLDER],
+        find: || folder("SystemRoot")?.join("System32/vmms.exe").exists().then(SetupValues::new),
+        needs: |_| ApplicationNeeds::default(),
+        check: |checks| checks.warn(words::shut_guest_down(checks.language)),
+        ..SQL_SERVER
+    },
+    KnownApplication {
         key: "iis",
         title: |_| "IIS".to_owned(),
         template: template!("iis" as "both", parts ["iis"]),
@@ -152,6 +173,23 @@ pub(super) const ON_WINDOWS: &[KnownApplication] = &[
 
 const fn services(usual: &'static str) -> (&'static str, AnswerKind, &'static str) {
     (SERVICES.0, SERVICES.1, usual)
+}
+
+/// Replaces the macro `DIRECTORY` if the answer names several folders. Each folder gets its own
+/// `<replicated>`, and the variable `DIRECTORIES` lists them all for the scripts.
+fn with_directories(text: String, values: &SetupValues) -> String {
+    let (folders, sample) = (&values[DIRECTORY], "%DIRECTORY%");
+    if !folders.contains(',') {
+        return text;
+    }
+    let adapted = |line: &str| match line {
+        _ if line.contains("<macro name=\"DIRECTORY\"") => String::new(),
+        _ if line.contains("<replicated ") && line.contains(sample) => {
+            folders.split(',').map(|folder| line.replace(sample, folder)).collect()
+        }
+        _ => line.replace(sample, &folders.replace(',', "|")),
+    };
+    text.split_inclusive('\n').map(adapted).collect()
 }
 
 fn folder(variable: &str) -> Option<PathBuf> {
@@ -240,6 +278,43 @@ mod tests {
         assert_eq!(service(mysql, "MySQL/MySQL Server 5.7"), "MySQL84");
         let services = service(xprotect, "Milestone/XProtect Management Server");
         assert!(services.starts_with("W3SVC,MSSQL$SHOP,Milestone XProtect Man"), "{services}");
+    }
+
+    #[test]
+    fn every_shipped_module_is_offered() {
+        let shipped =
+            fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../modules/windows"));
+        let shipped = shipped.expect("the source tree").flatten().map(|entry| entry.path());
+        for folder in shipped.filter(|folder| folder.join(CONFIGURATION).exists()) {
+            let is_it =
+                |known: &KnownApplication| folder.ends_with(known.key.replace("service", "mirror"));
+            assert!(ON_WINDOWS.iter().any(is_it), "{} needs a row", folder.display());
+        }
+    }
+
+    #[test]
+    fn every_mirror_replicates_several_folders_and_tells_its_scripts() {
+        use havre_core::config::{cluster, module};
+        let (file, both) = (Path::new("u.xml"), r"D:\my data,E:\logs");
+        let nodes = "<cluster><lans><lan name='default'><node name='a' addr='192.0.2.1'/>\
+            <node name='b' addr='192.0.2.2'/></lan></lans></cluster>";
+        let cluster = cluster::parse(file, nodes).expect("it is correct").value;
+        let values = [DIRECTORY, "FOLDERS"].map(|name| (name.to_owned(), both.to_owned())).into();
+        for known in ON_WINDOWS.iter().filter(|known| known.mode == ServiceMode::Mirror) {
+            let text = (known.adapt)(known.template[0].1.to_owned(), &values);
+            let text =
+                text.replace("VIRTUAL_IP_TO_BE_DEFINED", "192.0.2.9").replace("_TO_BE_DEFINED", "");
+            let config = module::parse(file, &text, &cluster, &[].into()).expect(known.key).value;
+            let folders = config.rfs.expect(known.key).directories;
+            assert!(folders.iter().map(|it| it.dir.to_string_lossy()).take(2).eq(both.split(',')));
+            for (name, value) in config.user.expect(known.key).variables {
+                assert_eq!(
+                    name == "DIRECTORIES",
+                    value.contains(&both.replace(',', "|")),
+                    "{name}"
+                );
+            }
+        }
     }
 
     #[test]

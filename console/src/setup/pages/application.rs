@@ -10,7 +10,7 @@ use axum::{
 use maud::{Markup, html};
 use serde::Deserialize;
 
-use super::{DraftQuery, SetupStep};
+use super::{DraftQuery, SetupStep, disks};
 use crate::{
     page::{
         self,
@@ -45,8 +45,10 @@ pub(super) struct ChosenApplication {
 
 pub(super) async fn list(visit: Visit) -> Markup {
     let (l, site) = (visit.language, SetupSite::of(&visit));
-    let content = FoundApplications::on(&site).await.map(|found| {
+    let (found, reminders) = (FoundApplications::on(&site).await, disks::reminders(&site).await);
+    let content = found.map(|found| {
         html! {
+            (reminders)
             form.card method="post" action="/setup" {
                 h1 { (words::what_to_protect(l)) }
                 div.columns { @for known in APPLICATIONS { (tile(&site, known, &found)) } }

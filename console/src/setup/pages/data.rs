@@ -3,32 +3,30 @@
 
 use axum::{Form, extract::Query};
 use maud::{Markup, html};
-use serde::Deserialize;
 use tokio::sync::Mutex;
 
-use super::{DraftQuery, SetupStep};
+use super::{
+    DraftQuery, SetupStep,
+    disks::{self, FormFields},
+};
 use crate::{
     page::{
         answer::{FormAnswer, FormResult},
         parts::{Tone, command, moment, note},
     },
-    setup::{SetupRefusal, protect::CheckedPlan, site::SetupSite, survey::ServerSurvey, words},
+    setup::{
+        SetupRefusal,
+        protect::{CheckedPlan, KeptData},
+        site::SetupSite,
+        survey::ServerSurvey,
+        words,
+    },
     visit::Visit,
 };
 
 /// Lets only one user perform this step at a time. Otherwise two users could both take the same
 /// module name, ID or address.
 static PROTECTING: Mutex<()> = Mutex::const_new(());
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-pub(super) struct KeptData {
-    keep: String,
-    typed: String,
-    /// Present if the user has confirmed, despite a warning, that the other server's data may be
-    /// replaced.
-    confirmed: Option<String>,
-}
 
 pub(super) async fn show(visit: Visit, Query(draft): Query<DraftQuery>) -> Markup {
     let site = SetupSite::of(&visit);
@@ -40,6 +38,8 @@ fn form(site: &SetupSite, checked: &CheckedPlan, draft: DraftQuery) -> Markup {
     let keep = if module.is_mirror() { " --keep SERVER" } else { "" };
     let concern = |node: &String| Some((words::if_kept(l, node), checked.concern(l, node)?.1));
     let concerns: Vec<_> = module.members.iter().filter_map(concern).collect();
+    let sizing = checked.disks();
+    let sizes: Vec<_> = sizing.folders.iter().map(|it| (it.clone(), sizing.usual(it))).collect();
     html! {
         form.card method="post" action=(draft.path("data")) autocomplete="off" {
             @if module.is_mirror() {
@@ -47,7 +47,7 @@ fn form(site: &SetupSite, checked: &CheckedPlan, draft: DraftQuery) -> Markup {
                 div.columns role="radiogroup" aria-labelledby="which" {
                     @for (node, survey) in &checked.surveys { (server(site, node, survey)) }
                 }
-                (note(Tone::Warn, words::other_is_replaced(l)))
+                (note(Tone::Warn, checked.replacement(l)))
                 @for (condition, text) in &concerns {
                     (note(Tone::Bad, html! { strong { (condition) } " " (text) }))
                 }
@@ -57,6 +57,7 @@ fn form(site: &SetupSite, checked: &CheckedPlan, draft: DraftQuery) -> Markup {
                         (words::confirm_replacement(l))
                     }
                 }
+                @if !sizes.is_empty() { (disks::size_fields(l, &sizes)) }
                 label { (words::type_name(l)) input name="typed" required autocapitalize="none"; }
             } @else {
                 h1 { (words::nothing_copied(l)) }
@@ -95,24 +96,31 @@ fn server(site: &SetupSite, node: &str, survey: &ServerSurvey) -> Markup {
 pub(super) async fn protect(
     visit: Visit,
     Query(draft): Query<DraftQuery>,
-    Form(KeptData { keep, typed, confirmed }): Form<KeptData>,
+    Form(fields): Form<FormFields>,
 ) -> FormResult {
+    let field = |name: &str| fields.iter().find(|(it, _)| it == name).map(|(_, text)| text.clone());
+    let (keep, typed) = (field("keep").unwrap_or_default(), field("typed").unwrap_or_default());
+    let (is_confirmed, sizes) = (field("confirmed").is_some(), disks::typed_sizes(&fields));
+    let choice = KeptData { keep, is_confirmed, sizes };
     // Use a separate task, so that closing the browser cannot leave the work half done.
     let work = tokio::spawn(async move {
         let (_alone, site) = (PROTECTING.lock().await, SetupSite::of(&visit));
         let checked = draft.checked(&site).await?;
         let module = &checked.module;
-        if !typed.trim().eq_ignore_ascii_case(&keep) {
+        if !typed.trim().eq_ignore_ascii_case(&choice.keep) {
             return Err(words::choose_server(site.language, module.members.join(", ")).into());
         }
-        let done = checked.protect(&site, &keep, confirmed.is_some()).await;
+        let done = checked.protect(&site, &choice).await;
         let outcome = done.as_ref().err().map_or("accepted", |refusal| &refusal.0);
         visit.console.note(&visit.caller(), &format!("setup -m {}", module.name), outcome);
         if done.is_ok() {
             let name = module.name.clone();
             tokio::task::spawn_blocking(move || crate::setup::drafts::discard(&site, &name));
         }
-        done.map(|()| format!("/setup/protected/{}", module.name))
+        done.map(|()| match checked.disks().folders[..] {
+            [] => format!("/setup/protected/{}", module.name),
+            _ => disks::path(&choice.keep, &module.name),
+        })
     });
     Ok(FormAnswer::GoTo(work.await.map_err(SetupRefusal::quoting)??))
 }
