@@ -74,6 +74,7 @@ mod site_operations;
 mod site_package;
 mod site_packages;
 mod site_refusals;
+mod site_safekit;
 mod site_sick_nodes;
 mod site_support;
 mod site_trying;
@@ -87,6 +88,7 @@ mod windows_modules;
 mod wine_disk;
 mod wine_pair;
 mod wine_service;
+mod wine_setup;
 mod wine_support;
 
 use std::{fs, path::Path};

@@ -14,12 +14,14 @@
 //! - `fit` checks a configuration against the machine on which it is to run.
 //! - `folder` copies, compares and replaces whole folders.
 //! - `history` keeps earlier configurations and backups of removed modules.
+//! - [`lacking`] refuses the settings of SafeKit that Havre cannot honour.
 //! - `lifecycle` installs, stages, applies and removes modules.
 //! - `places` defines the folders and environment variables of a module's scripts.
 //! - `programs` checks the programs that a configuration names.
 //! - [`release`] handles configurations that were written for another release.
 //! - [`setup`] runs a module's configuration scripts.
 //! - [`shipped`] finds the modules that come with Havre.
+//! - [`vhost`] generates the files that give scripts a virtual host name.
 
 pub mod archive;
 mod commands;
@@ -28,12 +30,14 @@ pub mod fill;
 mod fit;
 mod folder;
 mod history;
+pub mod lacking;
 mod lifecycle;
 mod places;
 mod programs;
 pub mod release;
 pub mod setup;
 pub mod shipped;
+pub mod vhost;
 
 use std::{
     collections::BTreeMap,
@@ -70,6 +74,7 @@ use crate::{
         plain,
         store::StoreError,
     },
+    volume::block::{HEADER_BYTES, image_paths},
 };
 
 /// The path, within an active folder, of the configuration with its macros expanded.
@@ -174,6 +179,29 @@ pub struct ConfiguredDisk {
     pub number: u8,
     pub dir: PathBuf,
     pub image: PathBuf,
+}
+
+impl ConfiguredDisk {
+    pub fn all_of(module: &InstalledModule) -> Vec<Self> {
+        let Some(rfs) = &module.config.rfs else { return Vec::new() };
+        let images = image_paths(&module.config).into_iter().zip(0..=u8::MAX);
+        let disk = |(replicated, (image, number)): (&config::module::ReplicatedConfig, _)| {
+            let (module, dir) = (module.clone(), replicated.dir.clone());
+            Self { module, kind: rfs.disk.kind, number, dir, image }
+        };
+        rfs.directories.iter().zip(images).map(disk).collect()
+    }
+
+    /// Returns whether the directory is still an ordinary folder, and not a junction to its disk.
+    pub fn is_plain_folder(&self) -> bool {
+        self.dir.symlink_metadata().is_ok_and(|facts| facts.is_dir())
+    }
+
+    /// Returns whether the directory's files have moved onto the disk. An image alone does not show
+    /// that, because it may be left from an earlier module.
+    pub fn is_adopted(&self) -> bool {
+        !self.is_plain_folder() && self.image.metadata().is_ok_and(|it| it.len() > HEADER_BYTES)
+    }
 }
 
 /// A module's parsed configuration, from either its active or its installed folder.
@@ -325,7 +353,13 @@ impl ModuleFolders {
         let parse = || self.parse(ModuleText { dir, text }, name, id, cluster, &around.neighbours);
         let mut module = release::parsed(&file, text, parse)
             .map_err(|errors| ConfigErrors(around.relevant(errors.0)))?;
-        module.notices = around.check(&file, text, &module.config, module.notices);
+        let (bin, config) = (dir.join("bin"), &module.config);
+        module.notices = [
+            around.check(&file, text, config, module.notices),
+            lacking::check(&file, text, config, &lacking::scripts_in(&bin), around.system),
+            vhost::conflicts(fit::ConfigText { file: &file, text }, config, &bin),
+        ]
+        .concat();
         if module.notices.iter().any(|found| found.severity == Severity::Error) {
             return Err(ConfigErrors(module.notices).into());
         }
