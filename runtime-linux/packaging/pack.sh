@@ -156,7 +156,7 @@ Architecture: $architecture
 Maintainer: $MAINTAINER
 Installed-Size: $(du -sk --apparent-size usr | cut -f 1)
 Depends: libc6${glibc:+ (>= $glibc)}, libgcc-s1
-Recommends: systemd, iproute2, procps
+Recommends: systemd, iproute2, procps, ca-certificates
 Section: admin
 Priority: optional
 Description: $SUMMARY
@@ -182,7 +182,7 @@ Summary: $SUMMARY
 License: Apache-2.0
 Packager: $MAINTAINER
 Requires: coreutils, findutils, grep, sed, /usr/bin/awk, /usr/bin/umount
-Recommends: systemd, iproute, procps-ng, util-linux
+Recommends: systemd, iproute, procps-ng, util-linux, ca-certificates
 %description
 $DESCRIPTION
 %install
