@@ -51,6 +51,18 @@ before_start() {
     look_at_server
     objection=$(objection_to_data)
     [ -z "$objection" ] || fail "$objection"
+    remove_stale_lock
+}
+
+# MySQL does not start if the lock file of its socket is empty, as it is after a crash at the wrong
+# moment, or names any process of its user. The RPM packages put that file into the data directory,
+# so the other node would fail too. Status 1 of `ping` means that no server has the socket.
+# Source: mysql-server, sql/conn_handler/socket_connection.cc, Unix_socket::create_lockfile.
+remove_stale_lock() {
+    socket=$(setting socket)
+    [ -n "$socket" ] && [ -e "$socket.lock" ] || return 0
+    application_answers >/dev/null 2>&1
+    [ $? != 1 ] || rm -f -- "$socket.lock"
 }
 
 # `ping` also succeeds if the server refuses the login, or has too many connections. The client's
