@@ -14,8 +14,17 @@ fn is_protected(module: &str) {
 }
 
 fn case_is_protected(module: &str, case: &str) {
+    passes(module, &format!("--case {case}"));
+}
+
+/// Uses the test client and the cases in a folder below the module's folder `try`.
+fn variant_is_protected(module: &str, folder: &str) {
+    passes(module, &format!("--with {}", shipped(module).join("try").join(folder).display()));
+}
+
+fn passes(module: &str, options: &str) {
     need::servers();
-    let tried = lab_try(&shipped(module), &format!("--case {case} --faults swap,power-cut,kill"));
+    let tried = lab_try(&shipped(module), &format!("{options} --faults swap,power-cut,kill"));
     if tried.code == Some(NOT_INSTALLED) {
         let needs = tried.output.lines().find_map(|line| Some(line.split_once("needs ")?.1));
         let needs = needs.unwrap_or_else(|| panic!("inconclusive: {}", tried.output));
@@ -50,6 +59,18 @@ fn firebird_is_protected() {
 #[test]
 fn mariadb_is_protected() {
     is_protected("mariadb");
+}
+
+#[test]
+#[ignore = "soak: needs MySQL, see modules/mariadb/README.md"]
+fn mysql_is_protected() {
+    variant_is_protected("mariadb", "mysql");
+}
+
+#[test]
+#[ignore = "soak: needs PostgreSQL 18, see modules/postgresql/README.md"]
+fn postgresql_with_the_paths_of_red_hat_is_protected() {
+    variant_is_protected("postgresql", "rhel");
 }
 
 #[test]

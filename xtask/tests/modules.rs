@@ -29,11 +29,13 @@ fn modules() -> Vec<PathBuf> {
 }
 
 /// Returns the modules' shell scripts: every file in `bin` except awk programs, and the files in
-/// `try` that begin with `#!/bin/sh`.
+/// `try` and its folders that begin with `#!/bin/sh`.
 fn scripts() -> Vec<PathBuf> {
     let is_script = |path: &PathBuf| fs::read(path).is_ok_and(|it| it.starts_with(b"#!/bin/sh"));
     let of = |module: &PathBuf| {
-        let tried = entries(&module.join("try")).into_iter().filter(is_script);
+        let tried = entries(&module.join("try"));
+        let nested = tried.iter().flat_map(|folder| entries(folder)).collect();
+        let tried = [tried, nested].concat().into_iter().filter(is_script);
         entries(&module.join("bin")).into_iter().chain(tried)
     };
     let is_shell = |path: &PathBuf| path.extension().is_none_or(|ending| ending != "awk");
@@ -168,6 +170,23 @@ fn mariadb_and_mysql_are_refused_unless_each_commit_is_synced() {
         variables.push(("ACCEPT_LOSS", "yes"));
         assert!(!node.refusals("mariadb", WHOLE_CONFCHECK, &variables).contains(LOSS));
     }
+}
+
+#[test]
+fn the_lock_of_a_dead_mysql_is_removed_and_its_other_directories_must_be_replicated() {
+    let server = r#"case $* in *--version) echo "mysqld  Ver 8.4.1" ;;
+        *) echo; echo "--datadir=$DIRECTORY --socket=$DIRECTORY/my.sock $GIVEN" ;; esac"#;
+    let node = CheckedNode::new(&[("mariadbd", server), ("mariadb-admin", "exit $PING")]);
+    for (ping, is_kept) in [("0", true), ("1", false)] {
+        node.write("data/my.sock.lock", "");
+        node.refusals("mariadb", r#". "${0%/*}/services.sh"; before_start"#, &[("PING", ping)]);
+        assert_eq!(Path::new(&node.path("data/my.sock.lock")).exists(), is_kept, "{ping}");
+    }
+    let given = format!("--innodb_directories={};/opt/tables", node.path("data/more"));
+    let variables = [("GIVEN", &*given), ("SERVICES", "absent")];
+    let output = node.refusals("mariadb", WHOLE_CONFCHECK, &variables);
+    assert_eq!(output.matches("innodb_directories").count(), 1, "{output}");
+    assert!(output.contains("is /opt/tables, which is not replicated"), "{output}");
 }
 
 #[test]

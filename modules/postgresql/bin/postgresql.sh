@@ -19,7 +19,28 @@ PGSTART_LIMIT_S=${PGSTART_LIMIT_S:-300}
 PGSTOP_LIMIT_S=${PGSTOP_LIMIT_S:-60}
 
 [ -n "${PGDATA:-}" ] || fail "PGDATA is not set: add <var name=\"PGDATA\" .../> to <user>"
-[ -x "${PGBIN:-}/pg_ctl" ] || fail "no pg_ctl in PGBIN=\"${PGBIN:-}\": is PostgreSQL installed?"
+
+# userconfig.xml names Debian's paths. If they do not exist, look for the same version where RPM
+# packages put it: those of the PostgreSQL project (PGDG) first, then the distribution's. Both keep
+# the settings in the data directory.
+use_rpm_paths() {
+    wanted=${PGBIN#/usr/lib/postgresql/}
+    wanted=${wanted%/bin}
+    for folder in "/usr/pgsql-$wanted/bin" /usr/bin; do
+        [ "$("$folder/pg_ctl" --version 2>/dev/null | version_in 1)" = "$wanted" ] || continue
+        PGBIN=$folder
+        case ${PGCONF:-} in /etc/postgresql/*) [ -e "$PGCONF" ] || PGCONF= ;; esac
+        return
+    done
+}
+
+case ${PGBIN:=} in /usr/lib/postgresql/*/bin) [ -x "$PGBIN/pg_ctl" ] || use_rpm_paths ;; esac
+if ! [ -x "$PGBIN/pg_ctl" ]; then
+    others=$(find /usr/lib/postgresql/*/bin /usr/pgsql-*/bin /usr/bin -maxdepth 1 -name pg_ctl \
+        -printf ' %h' 2>/dev/null)
+    fail "there is no PostgreSQL in ${PGBIN:-PGBIN}${others:+ (but in$others)}:" \
+        "install it here, or correct VERSION or PGBIN"
+fi
 
 # Runs a command as the owner of the data. Changes to "/" first, because the owner may be unable to
 # read the current directory.
