@@ -1,6 +1,7 @@
 //! The parts of the command line that are specific to Windows.
 
 pub(crate) mod application;
+mod installer;
 pub(crate) mod service;
 
 use std::{ffi::OsString, path::Path, process::ExitCode};
@@ -22,12 +23,13 @@ pub fn main() -> ExitCode {
     havre_runtime::system::script::decode_output_with(codepage::decode);
     tools::run_if_named();
     let arguments: Vec<OsString> = std::env::args_os().skip(1).collect();
-    // The daemon and the service manager start this program with these hidden commands.
+    // The daemon, the service manager and the installers use these hidden commands.
     let own = match arguments.first().and_then(|word| word.to_str()) {
         Some(havre_runtime::system::watchdog::COMMAND) => watchdog::run(&arguments[1..]),
         Some(daemon::service::COMMAND) => {
             daemon::service::run(|words| crate::run(&WindowsCommands, words))
         }
+        Some(installer::COMMAND) => installer::run(&arguments),
         _ => return crate::main(&WindowsCommands),
     };
     let Err(error) = own else { return ExitCode::SUCCESS };

@@ -5,9 +5,14 @@ $Havre = Join-Path $Folder 'havre.exe'
 $Shipped = 'havre.exe', 'modules', 'manual', 'LICENSE.txt', 'NOTICES.txt', 'common.ps1',
     'uninstall.ps1'
 
-function Invoke-Havre {
-    & $Havre @args
-    if ($LASTEXITCODE -ne 0) { throw "havre $args failed: see above" }
+if (Get-ItemProperty 'HKLM:\SOFTWARE\Havre' -Name Package -ErrorAction SilentlyContinue) {
+    throw 'Havre was installed from an MSI package: update or remove it with msiexec'
+}
+
+# Runs a step of cli/src/windows/installer.rs with the program that is beside this script.
+function Invoke-Step([string[]] $Words) {
+    & (Join-Path $PSScriptRoot 'havre.exe') installer-step $Havre @Words
+    if ($LASTEXITCODE -ne 0) { throw "the step $($Words[0]) failed: see above" }
 }
 
 # Writes to the registry directly, because [Environment] would expand %SystemRoot% in other entries.

@@ -3,7 +3,7 @@
 Installs or updates Havre: files, service, firewall rules, iSCSI initiator service, PATH.
 .DESCRIPTION
 An update restarts a running service, so run `havre evacuate` first. An update keeps the firewall
-rules, unless -AllowFrom is given.
+rules, unless -AllowFrom is given. If the installation fails, the old files and the service return.
 .PARAMETER AllowFrom
 Comma-separated addresses and networks that may reach Havre: nodes, browsers, load balancers.
 .PARAMETER Witness
@@ -24,43 +24,47 @@ foreach ($name in $Shipped) {
     }
 }
 
-# Set up the firewall first, because Windows may reject an address. The rule names the program
-# instead of its ports, so it stays valid when the ports change.
-$from = @($AllowFrom -split '[, ]+' | Where-Object { $_ })
-if (-not $from) { throw '-AllowFrom is empty: name addresses, networks, LocalSubnet or Any' }
-if (-not (Get-NetFirewallRule -Group Havre -ErrorAction SilentlyContinue)) {
-    $null = New-NetFirewallRule -DisplayName Havre -Group Havre -Direction Inbound -Action Allow `
-        -Program $Havre -RemoteAddress $from
-    "The firewall lets $($from -join ', ') reach Havre."
-} elseif ($PSBoundParameters.ContainsKey('AllowFrom')) {
-    Set-NetFirewallRule -Group Havre -RemoteAddress $from
+$bundle = @(if ($Witness) { "--witness=$(Convert-Path -LiteralPath $Witness)" })
+$prepare = @('prepare', '--force=1', '--downgrade=1') + $bundle
+if ($PSBoundParameters.ContainsKey('AllowFrom')) {
+    $from = @($AllowFrom -split '[, ]+' | Where-Object { $_ })
+    if (-not $from) { throw '-AllowFrom is empty: name addresses, networks, LocalSubnet or Any' }
+    $prepare += "--allow-from=$($from -join ',')"
 }
 
-$service = Get-Service Havre -ErrorAction SilentlyContinue
-$wasRunning = $service -and $service.Status -ne 'Stopped'
-if ($PSScriptRoot -ne $Folder) {
-    # Keep the old files until all new files have been copied to the target drive. Then move the
-    # old files away instead of overwriting them, because a running program can only be moved.
-    $new = Join-Path $Folder "update-$(New-Guid)"
-    $old = (New-Item -ItemType Directory -Path (Join-Path $new 'old')).FullName
-    $Shipped | ForEach-Object { Copy-Item -LiteralPath (Join-Path $PSScriptRoot $_) $new -Recurse }
-    if ($wasRunning) { Stop-Service Havre }
-    foreach ($name in $Shipped) {
-        $present = Join-Path $Folder $name
-        if (Test-Path -LiteralPath $present) { Move-Item -LiteralPath $present $old }
-        Move-Item -LiteralPath (Join-Path $new $name) $Folder
+# Keep the old files until all new files have been copied to the target drive. Then move the old
+# files away instead of overwriting them, because a running program can only be moved.
+$names = @(if ($PSScriptRoot -ne $Folder) { $Shipped })
+$new = Join-Path $Folder "update-$(New-Guid)"
+$old = (New-Item -ItemType Directory -Path (Join-Path $new 'old')).FullName
+$names | ForEach-Object { Copy-Item -LiteralPath (Join-Path $PSScriptRoot $_) $new -Recurse }
+
+function Move-Present([string] $Name, [string] $From, [string] $To) {
+    $present = Join-Path $From $Name
+    if (Test-Path -LiteralPath $present) { Move-Item -LiteralPath $present $To }
+}
+
+$moved = @()
+try {
+    Invoke-Step $prepare
+    foreach ($name in $names) {
+        Move-Present $name $Folder $old
+        $moved += $name
+        Move-Present $name $new $Folder
     }
-    Remove-Item (Join-Path $Folder 'update-*') -Recurse -Force -ErrorAction SilentlyContinue
+    Invoke-Step (@('configure') + $bundle)
+} catch {
+    Write-Warning "The installation is undone, because: $_"
+    if ($moved) { Invoke-Step halt }
+    foreach ($name in $moved) {
+        Move-Present $name $Folder $new
+        Move-Present $name $old $Folder
+    }
+    Invoke-Step undo
+    Remove-Item -LiteralPath $new -Recurse -Force -ErrorAction SilentlyContinue
+    throw
 }
-
+Invoke-Step finish
+Remove-Item (Join-Path $Folder 'update-*') -Recurse -Force -ErrorAction SilentlyContinue
 Set-HavrePath $Folder
-if ($Witness) {
-    Invoke-Havre cluster join $Witness
-    Invoke-Havre service install --witness
-} elseif (-not $service) {
-    Set-Service MSiSCSI -StartupType Automatic
-    Start-Service MSiSCSI
-    Invoke-Havre service install
-}
-if ($wasRunning) { Start-Service Havre }
-"$(Invoke-Havre --version) is in $Folder. Next, in a new window: havre selftest"
+"$(& $Havre --version) is in $Folder. Next, in a new window: havre selftest"

@@ -12,19 +12,17 @@ Uninstalls even if virtual disks exist. The files on those disks cannot be read 
 param([switch] $Force)
 . (Join-Path $PSScriptRoot 'common.ps1')
 
-if (Test-Path -LiteralPath $Havre) {
-    # Ignore errors, because the command fails if there is no disk.
-    $disks = & { $ErrorActionPreference = 'Continue'; & $Havre volume list 2>$null }
-    if ($disks -and -not $Force) {
-        $disks
-        throw 'These disks cannot be read without Havre: copy their files out, then use -Force'
+# The program is deleted after these steps, so it is missing only if they have run.
+if (Test-Path -LiteralPath (Join-Path $PSScriptRoot 'havre.exe')) {
+    try {
+        Invoke-Step 'prepare-removal', "--force=$([int] $Force.IsPresent)"
+        Invoke-Step remove
+    } catch {
+        Invoke-Step undo
+        throw
     }
-    if (Get-Service Havre -ErrorAction SilentlyContinue) {
-        Stop-Service Havre
-        Invoke-Havre service remove
-    }
+    Invoke-Step finish
 }
-Get-NetFirewallRule -Group Havre -ErrorAction SilentlyContinue | Remove-NetFirewallRule
 Set-HavrePath
 foreach ($name in $Shipped) {
     $present = Join-Path $Folder $name

@@ -7,6 +7,7 @@
 //! **Entry points**
 //! - [`daemon`]: the Windows service, its clock and event log, and the traits through which
 //!   `havre_runtime` reaches Windows.
+//! - [`installation`]: the firewall rule and the other settings that the installers make.
 //! - `selftest`: `havre selftest` checks that this machine supports what Havre relies on.
 //!
 //! **Areas of Windows**
@@ -45,6 +46,7 @@
 #![cfg(windows)]
 
 pub mod daemon;
+pub mod installation;
 mod network;
 pub mod process;
 pub mod selftest;

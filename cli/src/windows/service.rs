@@ -125,7 +125,7 @@ fn define(info: &ServiceInfo) -> windows_service::Result<Service> {
     Ok(service)
 }
 
-fn start(service: &Service) -> Result<()> {
+pub(super) fn start(service: &Service) -> Result<()> {
     let started = service.start::<&str>(&[]).map_err(plain);
     let runs =
         started.and_then(|()| manager::await_state(service, ServiceState::Running, MORE_TIME));
@@ -135,7 +135,7 @@ fn start(service: &Service) -> Result<()> {
 
 /// Stops the service and waits until its process has exited. Only then are its ports and its lock
 /// released.
-fn stop() -> Result<()> {
+pub(super) fn stop() -> Result<()> {
     let process = manager::status(NAME)?.process_id.map(ProcessHandle::open);
     print("Stopping the service Havre ...\n")?;
     manager::stop(NAME, STOP_LIMIT)?;
@@ -161,7 +161,7 @@ fn restart(state_dir: &Path) -> Result<()> {
     start(&service)
 }
 
-fn remove() -> Result<()> {
+pub(super) fn remove() -> Result<()> {
     match manager::open(NAME, ServiceAccess::DELETE) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         service => {

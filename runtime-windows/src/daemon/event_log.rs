@@ -57,7 +57,7 @@ pub fn remove_source() -> io::Result<()> {
 }
 
 /// Redirects standard error, so that each line becomes an event in the Application log.
-pub(crate) fn capture() -> io::Result<()> {
+pub fn capture() -> io::Result<()> {
     let (reader, writer) = io::pipe()?;
     let (pass, waiting) = sync_channel(WAITING_MAX);
     let (confirm, flushed) = sync_channel(1);

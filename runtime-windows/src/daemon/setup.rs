@@ -13,7 +13,9 @@ use std::{
 use havre_console::{AddressUse, ServiceFacts, SetupMachine};
 use havre_runtime::system::vip::{DuplicateDetection, is_for_others, is_host};
 use windows_service::service::{ServiceAccess, ServiceStartType, ServiceState};
-use windows_sys::Win32::Storage::FileSystem::GetDiskFreeSpaceExW;
+use windows_sys::Win32::{
+    Storage::FileSystem::GetDiskFreeSpaceExW, System::Services::SERVICE_DEMAND_START,
+};
 
 use crate::{
     network::{IpHelper, NetworkStack, connections},
@@ -99,7 +101,7 @@ impl SetupMachine for WindowsMachine {
     }
 
     fn disable(&self, service: &str) -> io::Result<()> {
-        manager::start_by_hand(service)
+        manager::set_start_type(service, SERVICE_DEMAND_START)
     }
 
     fn stop(&self, service: &str) -> io::Result<()> {

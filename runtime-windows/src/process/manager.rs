@@ -14,8 +14,8 @@ use windows_service::{
 use windows_sys::Win32::{
     Foundation::ERROR_SERVICE_DOES_NOT_EXIST,
     System::Services::{
-        ChangeServiceConfigW, QueryServiceStatusEx, SC_STATUS_PROCESS_INFO, SERVICE_DEMAND_START,
-        SERVICE_NO_CHANGE, SERVICE_STATUS_PROCESS, SERVICE_WIN32_SHARE_PROCESS,
+        ChangeServiceConfigW, QueryServiceStatusEx, SC_STATUS_PROCESS_INFO, SERVICE_NO_CHANGE,
+        SERVICE_START_TYPE, SERVICE_STATUS_PROCESS, SERVICE_WIN32_SHARE_PROCESS,
     },
 };
 
@@ -59,11 +59,9 @@ pub fn status(name: &str) -> io::Result<ServiceStatus> {
     open(name, ServiceAccess::QUERY_STATUS)?.query_status().map_err(plain)
 }
 
-/// Sets a service's start type to "Manual".
-pub(crate) fn start_by_hand(name: &str) -> io::Result<()> {
+pub(crate) fn set_start_type(name: &str, start: SERVICE_START_TYPE) -> io::Result<()> {
     let service = open(name, ServiceAccess::CHANGE_CONFIG)?;
-    let (handle, start) = (service.raw_handle(), SERVICE_DEMAND_START);
-    let (same, no) = (SERVICE_NO_CHANGE, null());
+    let (handle, same, no) = (service.raw_handle(), SERVICE_NO_CHANGE, null());
     // SAFETY: the service is open. A null argument leaves its setting unchanged.
     check(unsafe {
         ChangeServiceConfigW(handle, same, start, same, no, no, null_mut(), no, no, no, no)
