@@ -85,6 +85,7 @@ mod volume_direct;
 mod volume_scripts;
 mod windows_modules;
 mod wine_disk;
+mod wine_installer;
 mod wine_pair;
 mod wine_service;
 mod wine_support;

@@ -1,17 +1,17 @@
 #!/bin/sh
 # Implements `cargo xtask dist`. Lays out one tree of files and packs it with dpkg-deb, rpmbuild and
-# tar. The zip for Windows has a separate tree: see runtime-windows/packaging/zip.sh.
+# tar. The formats for Windows have a separate tree: see runtime-windows/packaging/windows.sh.
 # Sources: deb-control(5), deb-postinst(5), deb-prerm(5), deb-postrm(5); RPM's spec file format.
 set -eu
 umask 022
 
-USAGE="usage: cargo xtask dist [OPTIONS] [deb] [rpm] [tar] [zip] [witness]
+USAGE="usage: cargo xtask dist [OPTIONS] [deb] [rpm] [tar] [zip] [msi] [witness]
 Builds Havre with the dist profile, and packs it in the named formats (default: deb, rpm and tar).
-zip is for Windows. witness is the static witness for aarch64 and x86-64; witness-aarch64 and
-witness-x86_64 build only one of them.
+zip and msi are for Windows. witness is the static witness for aarch64 and x86-64; witness-aarch64
+and witness-x86_64 build only one of them.
   --out DIR        where packages and SHA256SUMS go [target/packages]
   --revision N     the package revision; a higher revision of a version is an update [1]
-  --programs DIR   do not build, and pack havre and havre-sim from DIR; for the zip, pack
+  --programs DIR   do not build, and pack havre and havre-sim from DIR; for Windows, pack
                    DIR/havre.exe and use DIR/havre to package the modules
   --fast           use light compression and strip all symbols, and do not optimise the witness;
                    for tests
@@ -26,7 +26,7 @@ MAINTAINER=${HAVRE_PACKAGER:-Havre maintainers <maintainers@havre.example>}
 here=$(cd "$(dirname "$0")" && pwd)
 sources=${here%/*/*}
 target=${CARGO_TARGET_DIR:-$sources/target}
-out=$target/packages revision=1 programs='' formats='' zip=''
+out=$target/packages revision=1 programs='' formats='' windows=''
 witnesses='' witness_profile=dist
 strip=--strip-debug deb_compression=xz rpm_compression=xzdio level=6
 
@@ -53,7 +53,7 @@ read_arguments() {
                 witness_profile=wine
                 ;;
             deb | rpm | tar) formats="${formats% "$1"} $1" ;;
-            zip) zip=yes ;;
+            zip | msi) case $windows in *"$1"*) ;; *) windows="$windows $1" ;; esac ;;
             witness) witnesses='aarch64 x86_64' ;;
             witness-aarch64 | witness-x86_64)
                 case $witnesses in *"${1#*-}"*) ;; *) witnesses="$witnesses ${1#*-}" ;; esac
@@ -64,8 +64,9 @@ read_arguments() {
         shift
     done
     case $revision in *[!0-9]*) fail "--revision $revision: give a number" ;; esac
-    [ -z "$zip" ] || need zip zip
-    [ -n "$zip$witnesses" ] || : "${formats:=deb rpm tar}"
+    case $windows in *zip*) need zip zip ;; esac
+    case $windows in *msi*) need wixl wixl && need msibuild msitools ;; esac
+    [ -n "$windows$witnesses" ] || : "${formats:=deb rpm tar}"
     need strip binutils
     case $formats in *deb*) need dpkg-deb "dpkg, or name other formats" ;; esac
     case $formats in *rpm*) need rpmbuild "rpm (Fedora: rpm-build), or name other formats" ;; esac
@@ -223,8 +224,8 @@ build() {
         --target-dir "$target" "$@"
 }
 
-# shellcheck source=runtime-windows/packaging/zip.sh
-. "$sources/runtime-windows/packaging/zip.sh"
+# shellcheck source=runtime-windows/packaging/windows.sh
+. "$sources/runtime-windows/packaging/windows.sh"
 # shellcheck source=runtime-linux/packaging/witness/archive.sh
 . "$here/witness/archive.sh"
 
@@ -232,9 +233,9 @@ read_arguments "$@"
 mkdir -p -- "$out"
 exe=$programs/havre.exe
 for architecture in $witnesses; do build_witness "$architecture"; done
-if [ -z "$programs" ] && [ -n "$formats$zip" ]; then
-    [ -z "$zip" ] || build_exe
-    # If only the zip is wanted, this build is needed only to package the modules.
+if [ -z "$programs" ] && [ -n "$formats$windows" ]; then
+    [ -z "$windows" ] || build_exe
+    # For Windows, this build is needed only to package the modules.
     if [ -n "$formats" ]; then profile=dist; else profile=release; fi
     build --profile $profile
     programs=$target/$profile
@@ -243,7 +244,7 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 trap 'exit 130' INT TERM
 tree=$work/tree havre=$programs/havre
-if [ -n "$formats$zip" ]; then
+if [ -n "$formats$windows" ]; then
     [ -x "$havre" ] || fail "$havre is missing: build it first"
     version=$("$havre" --version | cut -d ' ' -f 2)
 else
@@ -264,11 +265,16 @@ for format in $formats; do
     cp -al "$tree" "$work/$format"
     (cd "$work/$format" && "pack_$format")
 done
-[ -z "$zip" ] || pack_zip
+[ -z "$windows" ] || lay_out_windows
+for format in $windows; do
+    echo "packing $version-$revision as $format"
+    cp -al "$work/windows" "$work/$format"
+    (cd "$work/$format" && "pack_$format")
+done
 for architecture in $witnesses; do pack_witness "$architecture"; done
 mv -- "$work"/made/* "$out"
 cd -- "$out"
-find . -maxdepth 1 -name 'havre[-_]*' -regex '.*\.\(deb\|rpm\|tar\.gz\|zip\)' \
+find . -maxdepth 1 -name 'havre[-_]*' -regex '.*\.\(deb\|rpm\|tar\.gz\|zip\|msi\)' \
     -printf '%P\0' | sort -z | xargs -0 sha256sum >SHA256SUMS
 printf 'in %s:\n' "$PWD"
 cat SHA256SUMS

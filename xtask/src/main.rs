@@ -39,8 +39,8 @@ const USAGE: &str = "usage: cargo xtask COMMAND
                  simulator; takes more than an hour
   docs [--check] generate docs/user/reference and docs/man, or check that they are up to date
   dist [--help]  build for release and create the .deb, the .rpm and the tarball in
-                 target/packages; `dist zip` creates the archive for Windows, and `dist witness`
-                 the static witness for aarch64 and x86-64
+                 target/packages; `dist msi zip` creates the installer and the archive for Windows,
+                 and `dist witness` the static witness for aarch64 and x86-64
   bpf [--write]  build the packet filter and compare it with ebpf/prebuilt, or with --write replace
                  ebpf/prebuilt; installs its toolchain under target/cross-tools
   windows [--no-run]

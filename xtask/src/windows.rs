@@ -88,7 +88,12 @@ fn under_wine(root: &Path, tools: &Tools, wine: &Path) -> Result<()> {
     // Build the whole workspace. A single package would get different features than under `cargo
     // test --workspace`, and would therefore be compiled again.
     let tests = ["test", "--locked", "--workspace", "--test", "system", "wine_"];
-    run("nodes under wine", Command::new("cargo").args(tests).args(["--", "--ignored"]))
+    // Whoever asks for a number of power cuts has time for the longer tests too.
+    let skipped = env::var_os("HAVRE_ROUNDS").is_none().then_some("--skip=::thoroughly_");
+    run(
+        "nodes under wine",
+        Command::new("cargo").args(tests).args(["--", "--ignored"]).args(skipped),
+    )
 }
 
 fn step(root: &Path, what: &str, command: &mut Command) -> Result<()> {

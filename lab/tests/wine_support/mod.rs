@@ -81,7 +81,7 @@ impl WineCluster {
         Self { site: OperatedCluster { cluster: cluster.expect("root may build it"), directory } }
     }
 
-    fn script(&self, node: usize) -> PathBuf {
+    pub(crate) fn script(&self, node: usize) -> PathBuf {
         self.site.cluster.lab().machine(node).directory().join("node.sh")
     }
 
