@@ -19,7 +19,7 @@ use std::{cmp::Reverse, io, net::IpAddr};
 use havre_core::status::VirtualIp;
 use havre_runtime::system::vip::{DuplicateDetection, same_network};
 
-pub(crate) use self::ip_helper::{IpHelper, changes};
+pub(crate) use self::ip_helper::{IpHelper, changes, routers};
 
 /// The network operations that virtual IPs need.
 pub trait NetworkStack: Send + Sync + 'static {

@@ -4,6 +4,7 @@
 
 mod capture;
 mod directory;
+mod farm;
 mod machine;
 mod pressure;
 mod report;
@@ -51,6 +52,7 @@ pub fn run(args: &SelftestOptions) -> Result<ExitCode> {
     let usable = report.check("virtual address", || machine::address(args.address, Duration::ZERO));
     let address = args.address.filter(|_| usable);
     report.check("announcement", || capture::announcement(address, folder.path()));
+    report.check("shared address", || farm::shared_address(address));
     report.check("resident memory", machine::resident);
     report.check("holes in images", || server::holes(folder.path()));
     report.check("whole disk", || server::whole_disk(folder.path()));

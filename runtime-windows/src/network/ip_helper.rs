@@ -7,6 +7,7 @@
 //! A resolution blocks for about 3 s if no host replies, so each one runs on its own thread.
 
 use std::{
+    collections::BTreeSet,
     ffi::{CStr, c_void},
     io,
     net::IpAddr,
@@ -26,8 +27,9 @@ use windows_sys::Win32::{
     Foundation::ERROR_NOT_FOUND,
     NetworkManagement::{
         IpHelper::{
-            FreeMibTable, GetIfEntry2, GetUnicastIpAddressTable, MIB_IF_ROW2, MIB_IPNET_ROW2,
-            MIB_UNICASTIPADDRESS_ROW, NotifyIpInterfaceChange, NotifyUnicastIpAddressChange,
+            FreeMibTable, GetIfEntry2, GetIpForwardTable2, GetUnicastIpAddressTable, MIB_IF_ROW2,
+            MIB_IPNET_ROW2, MIB_UNICASTIPADDRESS_ROW, NotifyIpInterfaceChange,
+            NotifyUnicastIpAddressChange,
         },
         Ndis::IfOperStatusUp,
     },
@@ -113,7 +115,13 @@ impl NetworkStack for IpHelper {
     }
 }
 
-fn nic_row(index: u32) -> io::Result<MIB_IF_ROW2> {
+/// Returns the next hops of an interface's routes.
+pub(crate) fn routers(nic: u32) -> io::Result<BTreeSet<IpAddr>> {
+    let routes = rows!(GetIpForwardTable2)?.into_iter().filter(|it| it.InterfaceIndex == nic);
+    Ok(routes.map(|route| ip_of(&route.NextHop)).filter(|hop| !hop.is_unspecified()).collect())
+}
+
+pub(super) fn nic_row(index: u32) -> io::Result<MIB_IF_ROW2> {
     let mut row = MIB_IF_ROW2 { InterfaceIndex: index, ..Default::default() };
     // SAFETY: the row is valid and identifies the interface. The call fills in the rest.
     status(unsafe { GetIfEntry2(&mut row) }).map(|()| row)

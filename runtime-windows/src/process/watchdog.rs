@@ -13,7 +13,7 @@ use std::{
     thread,
 };
 
-use havre_core::time::Instant;
+use havre_core::{config::module::ServiceMode, time::Instant};
 use havre_runtime::{
     events::trace::{self, TraceFormat},
     packages::InstalledModule,
@@ -83,6 +83,14 @@ impl WatchdogModule for WindowsFence {
         let addresses = ModuleAddresses::start(IpHelper, VipSettings::of(config), || false);
         for error in virtual_addresses(config).filter_map(|addr| addresses.remove(addr).err()) {
             warn!(%error, "a virtual address could not be removed");
+        }
+    }
+
+    /// A farm's packet filter ends with the daemon. With the shared address, Windows would then
+    /// reset the connections of the other nodes.
+    fn daemon_exited(&self) {
+        if self.module.config.service.mode == ServiceMode::Farm {
+            self.remove_addresses();
         }
     }
 

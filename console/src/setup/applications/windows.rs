@@ -164,7 +164,8 @@ pub(super) const ON_WINDOWS: &[KnownApplication] = &[
         key: "apache",
         title: |_| "Apache".to_owned(),
         template: template!("apache" as "both", parts ["apache"]),
-        questions: &[services("Apache2.4"), ("PORT", AnswerKind::Port, "80")],
+        about: words::about_farm,
+        questions: &[ADDRESS, services("Apache2.4"), ("PORT", AnswerKind::Port, "80")],
         ..ANY_FARM
     },
     ANY_FARM,

@@ -15,13 +15,11 @@ use std::{
 
 use socket2::{Domain, Protocol, Socket, Type};
 use windows_sys::Win32::{
-    NetworkManagement::IpHelper::{
-        FreeMibTable, GetIpForwardTable2, GetIpNetTable2, MIB_IPNET_ROW2,
-    },
+    NetworkManagement::IpHelper::{FreeMibTable, GetIpNetTable2, MIB_IPNET_ROW2},
     Networking::WinSock::{AF_UNSPEC, NlnsPermanent, NlnsProbe, SOCK_RAW},
 };
 
-use super::{LIBRARY, ip_of, nic_row, resolve, socket_address};
+use super::{LIBRARY, ip_of, nic_row, resolve, routers, socket_address};
 use crate::win32::{self, status};
 
 /// One announcement asks for at most this many hosts.
@@ -31,9 +29,8 @@ const DISCARD_PORT: u16 = 9;
 const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
 
 pub(super) fn send(nic: u32, addr: IpAddr) -> io::Result<()> {
-    let routes = rows!(GetIpForwardTable2)?.into_iter().filter(|it| it.InterfaceIndex == nic);
-    let mut routers = BTreeSet::from_iter(routes.map(|route| ip_of(&route.NextHop)));
-    routers.retain(|router| !router.is_unspecified() && router.is_ipv4() == addr.is_ipv4());
+    let mut routers = routers(nic)?;
+    routers.retain(|router| router.is_ipv4() == addr.is_ipv4());
     let sent = match addr {
         IpAddr::V4(addr) => provoke_requests(nic, addr, &routers),
         IpAddr::V6(addr) => advertise(nic, addr),

@@ -53,6 +53,9 @@ pub trait WatchdogModule: Sized + Send + Sync + 'static {
     /// Removes the module's virtual IP addresses. Must be fast, because other modules wait for it.
     fn remove_addresses(&self);
 
+    /// Runs as soon as the daemon has exited, although the deadline has not passed. Must be fast.
+    fn daemon_exited(&self) {}
+
     /// Kills the application and cuts off its access to the data. May be slow.
     fn end(&self);
 }
@@ -122,6 +125,8 @@ fn supervise<G: WatchdogModule>(
                 Err(error) => println!("{}", format!("{error:#}").replace('\n', " ")),
             }
         }
+        let modules = known.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        modules.values().for_each(|module| module.daemon_exited());
         DAEMON_GONE.store(true, Ordering::Release);
     })?;
     // The scope returns only when all fencing threads have finished.
