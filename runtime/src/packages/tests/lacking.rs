@@ -66,7 +66,7 @@ fn an_active_module_with_a_refused_setting_loads_and_can_drop_it_without_a_stop(
     assert!(!outlook.needs_stop && outlook.changes.iter().all(|it| it.live), "{outlook:?}");
 
     fs::write(state.path().join("modules/db/conf/userconfig.xml"), &old).expect("writes");
-    let installed = modules.install("other", folder(&old).path(), None, &cluster());
+    let installed = modules.install("db", folder(&old).path(), None, &cluster());
     for refused in [modules.apply("db", &cluster()), installed] {
         assert!(refused.expect_err("it is refused").to_string().contains("remove syncat"));
     }

@@ -138,8 +138,8 @@ mod tests {
         };
         assert!(shell(format!("mkdir a b; {before}")).status().expect("it runs").success());
         let text = "<safe><service mode='light'/></safe>";
-        let cluster = "<cluster><lans><lan name='l'><node name='n' addr='192.0.2.1'/></lan></lans>\
-            </cluster>";
+        let cluster = "<cluster><lans><lan name='l'><node name='n' addr='192.0.2.1'/>\
+            <node name='o' addr='192.0.2.2'/></lan></lans></cluster>";
         let cluster = cluster::parse(Path::new("c"), cluster).expect("good").value;
         let config = module::parse(Path::new("u"), text, &cluster, &BTreeMap::new()).expect("good");
         let (id, name, dir, notices) = (ModuleId(1), "db".into(), top.path().into(), Vec::new());
