@@ -34,10 +34,10 @@ jobs:
       - uses: actions/checkout@v4
       - run: |
           sudo apt-get update
-          sudo apt-get install -y gcc-mingw-w64-x86-64-win32 zip
+          sudo apt-get install -y gcc-mingw-w64-x86-64-win32 zip wixl msitools
           rustup toolchain install
           rustup target add x86_64-pc-windows-gnu
-      - run: cargo xtask dist zip
+      - run: cargo xtask dist zip msi && cargo xtask dist --revision 2 msi
       - uses: actions/upload-artifact@v4
         with:
           name: zip
@@ -77,6 +77,9 @@ jobs:
         run: |
           unpacked/uninstall.ps1
           if (Test-Path "$env:ProgramFiles\Havre") { throw 'files are left' }
+      - name: Install, update and remove the MSI package
+        if: ${{ !cancelled() }}
+        run: runtime-windows/tests/hosted/msi.ps1
       - name: Collect logs
         if: always()
         run: |

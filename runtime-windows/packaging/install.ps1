@@ -55,7 +55,7 @@ try {
     Invoke-Step (@('configure') + $bundle)
 } catch {
     Write-Warning "The installation is undone, because: $_"
-    if ($moved) { Invoke-Step halt }
+    try { if ($moved) { Invoke-Step halt } } catch { Write-Warning $_ }
     foreach ($name in $moved) {
         Move-Present $name $Folder $new
         Move-Present $name $old $Folder

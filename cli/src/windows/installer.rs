@@ -14,9 +14,14 @@ use std::{
     process::{Command, Stdio},
 };
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use clap::{Parser, Subcommand};
-use havre_runtime::{network::cluster::ClusterMembership, system::host, terminal::print};
+use havre_runtime::{
+    network::cluster::{ClusterError, ClusterMembership},
+    packages::{ConfiguredDisk, ModuleFolders},
+    system::host,
+    terminal::print,
+};
 use havre_windows::{
     daemon::{event_log, service::NAME},
     installation::{self, INITIATOR, InstalledService, firewall, record::InstallationRecord},
@@ -92,6 +97,11 @@ pub(super) fn run(arguments: &[OsString]) -> Result<()> {
                 "there is no bundle {}: give the full path of the witness's bundle",
                 bundle.display()
             );
+            ensure!(
+                witness.is_empty() || ClusterMembership::load(&machine.state_dir()).is_err(),
+                "this machine is a node of a cluster, so it cannot become the witness: leave out \
+                 WITNESS"
+            );
             if downgrade != "1" {
                 machine.refuse_downgrade()?;
             }
@@ -110,8 +120,14 @@ pub(super) fn run(arguments: &[OsString]) -> Result<()> {
             }
             machine.stop()
         }
-        // Delete the service first. If that fails, the node runs again and needs its rule.
-        InstallerStep::Remove => service::remove().and_then(|()| firewall::remove_rule()),
+        // Delete the service first. If that fails, the node runs again and needs its rule. A later
+        // failure must not undo the removal, because the service would not come back.
+        InstallerStep::Remove => match service::remove().and_then(|()| firewall::remove_rule()) {
+            Err(error) if InstalledService::find().is_ok_and(|found| found.is_none()) => {
+                print(&format!("warning: {error:#}\n"))
+            }
+            removed => removed,
+        },
         InstallerStep::Halt => machine.stop(),
         InstallerStep::Undo => machine.undo(),
         InstallerStep::Finish => Ok(InstallationRecord::forget()?),
@@ -176,13 +192,24 @@ impl InstallerMachine {
     }
 
     fn refuse_stranded_disks(&self) -> Result<()> {
-        // The command fails if there is no disk.
-        let Ok(disks) = self.havre("volume list", None) else { return Ok(()) };
-        bail!(
+        let state_dir = self.state_dir();
+        let membership = match ClusterMembership::load(&state_dir) {
+            Err(ClusterError::NotMember(_)) => return Ok(()),
+            loaded => loaded.map_err(anyhow::Error::from),
+        };
+        let modules =
+            membership.and_then(|it| Ok(ModuleFolders::of(&state_dir).active(it.config())?));
+        let modules = modules
+            .context("cannot look for virtual disks: to remove Havre anyway, add FORCE=1")?;
+        let disks = modules.values().flat_map(ConfiguredDisk::all_of);
+        let images = Vec::from_iter(disks.map(|disk| disk.image.display().to_string()));
+        ensure!(
+            images.is_empty(),
             "the files on virtual disks cannot be read without Havre: copy them out, then add \
              FORCE=1 (for uninstall.ps1: -Force). The disks are: {}",
-            one_line(&disks)
-        )
+            images.join(", ")
+        );
+        Ok(())
     }
 
     fn stop(&self) -> Result<()> {

@@ -71,7 +71,7 @@ macro_rules! rows {
 mod announcement;
 
 #[derive(Debug, Clone, Copy)]
-pub struct IpHelper;
+pub(crate) struct IpHelper;
 
 impl NetworkStack for IpHelper {
     fn read(&self) -> io::Result<NetworkSnapshot> {

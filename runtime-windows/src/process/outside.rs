@@ -42,13 +42,21 @@ fn kill_guest(user_var: &Path) -> io::Result<()> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         noted => noted?,
     };
-    let is_noted = |line: String| {
+    let is_noted = |line: &str| {
         let mut words = line.split(|it: char| !it.is_ascii_hexdigit() && it != '-');
         words.any(|word| !word.is_empty() && word.eq_ignore_ascii_case(id.trim()))
     };
     let workers = process::list()?.into_iter().filter(|it| it.name.eq_ignore_ascii_case(WORKER));
-    let workers = workers.flat_map(|it| ProcessHandle::open(it.pid));
-    workers.filter(|it| it.command_line().is_some_and(is_noted)).try_for_each(|it| it.kill())
+    let mut unread = Ok(());
+    for pid in workers.map(|it| it.pid) {
+        let worker = ProcessHandle::open(pid).ok();
+        match worker.and_then(|worker| Some((worker.command_line()?, worker))) {
+            Some((line, worker)) if is_noted(&line) => return worker.kill(),
+            Some(_) => {}
+            None => unread = Err(io::Error::other(format!("cannot inspect {WORKER} (PID {pid})"))),
+        }
+    }
+    unread
 }
 
 #[cfg(test)]

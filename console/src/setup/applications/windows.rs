@@ -164,7 +164,7 @@ pub(super) const ON_WINDOWS: &[KnownApplication] = &[
         key: "apache",
         title: |_| "Apache".to_owned(),
         template: template!("apache" as "both", parts ["apache"]),
-        about: words::about_farm,
+        about: words::about_web_farm,
         questions: &[ADDRESS, services("Apache2.4"), ("PORT", AnswerKind::Port, "80")],
         ..ANY_FARM
     },

@@ -24,7 +24,10 @@ use havre_core::{effect::ModuleCommand, status::State as ModuleState};
 use havre_runtime::{
     api::routes::{Caller, RefusedRequest},
     packages::{ConfiguredDisk, InstalledModule, ModuleFolders},
-    system::store::{create_private_dir, write_private},
+    system::{
+        store::{create_private_dir, write_private},
+        watchdog::{services_of, started_services},
+    },
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -56,6 +59,9 @@ pub struct AdoptionStatus {
     pub progress: String,
     /// Why the job failed. If it is unset although the job does not run, the job was interrupted.
     pub failure: Option<AdoptionFailure>,
+    /// The services that were running before the first attempt. A failed attempt starts them again.
+    #[serde(default)]
+    pub services: Vec<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -158,6 +164,8 @@ async fn begin_here(
     // The claim comes first, so that if two servers begin together, one of them sees the other.
     job.check_others().await?;
     let begin = move || {
+        let mut job = job;
+        job.services = job.services_to_stop();
         job.store(None)?;
         // A copy can take hours. On a thread of its own, it cannot delay the end of the daemon.
         anyhow::Ok(std::thread::Builder::new().name("adoption".into()).spawn(|| job.run())?)
@@ -172,6 +180,7 @@ struct AdoptionJob {
     module: InstalledModule,
     disks: Vec<(String, u64)>,
     members: Vec<String>,
+    services: Vec<String>,
 }
 
 impl Drop for AdoptionJob {
@@ -202,7 +211,7 @@ impl AdoptionJob {
             AdoptionStatus { disks: disks.clone(), is_running: true, ..Default::default() };
         running.insert(name.to_owned(), status);
         let site = SetupSite { state_dir, membership, language: Language::En, person: caller.0 };
-        Ok(Self { site, console, module, disks, members })
+        Ok(Self { site, console, module, disks, members, services: Vec::new() })
     }
 
     /// Fails if the module has ever run, or if the other server is moving its own files.
@@ -221,8 +230,29 @@ impl AdoptionJob {
         Ok(())
     }
 
+    /// Returns the module's services that run, or that an earlier attempt has stopped, in the order
+    /// in which they start.
+    fn services_to_stop(&self) -> Vec<String> {
+        let bytes =
+            fs::read(record_of(&self.site.state_dir, &self.module.name)).unwrap_or_default();
+        let earlier: AdoptionStatus = serde_json::from_slice(&bytes).unwrap_or_default();
+        let config = &self.module.config;
+        let listed = started_services(config.user.iter().flat_map(|user| &user.variables));
+        let mut services = services_of(config);
+        services.sort_by_key(|name| listed.iter().position(|it| it == name).unwrap_or(usize::MAX));
+        // If a service cannot be queried and does run, the copy fails because its files are in use.
+        let runs =
+            |name| self.console.machine.service(name).ok().flatten().is_some_and(|it| it.runs);
+        services
+            .iter()
+            .filter(|name| earlier.services.contains(name) || runs(name))
+            .cloned()
+            .collect()
+    }
+
     fn store(&self, failure: Option<AdoptionFailure>) -> Result<()> {
-        let record = AdoptionStatus { disks: self.disks.clone(), failure, ..Default::default() };
+        let (disks, services) = (self.disks.clone(), self.services.clone());
+        let record = AdoptionStatus { disks, failure, services, ..Default::default() };
         let path = record_of(&self.site.state_dir, &self.module.name);
         let written = path.parent().map_or(Ok(()), create_private_dir);
         let written = written.and_then(|()| write_private(&path, &serde_json::to_vec(&record)?));
@@ -235,7 +265,7 @@ impl AdoptionJob {
             running().entry(name.clone()).and_modify(|status| status.progress = line);
         };
         let sizes: Vec<u64> = self.disks.iter().map(|(_, size)| *size).collect();
-        let mover = FolderMover::of(&self.console, &self.module, &report);
+        let mover = FolderMover::of(&self.console, &self.module, &self.services, &report);
         let started = wait_for(self.stop_module()).map_err(|error| mover.failure(&error));
         let started = started.and_then(|()| mover.run(&sizes)).and_then(|()| {
             report(format!("starting {name}"));

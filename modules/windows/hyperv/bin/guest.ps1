@@ -32,14 +32,21 @@ function Register-Guest {
     Set-Content -LiteralPath (Join-Path $env:SAFEUSERVAR havre.guest) -Value $Id -Encoding Ascii
     try {
         $hyperV = @{ Namespace = 'root\virtualization\v2' }
-        $settings = Get-WmiObject @hyperV -Class Msvm_VirtualSystemSettingData |
-            Where-Object { $_.InstanceID -eq "Microsoft:$Id" }
+        $read = {
+            Get-WmiObject @hyperV -Class Msvm_VirtualSystemSettingData |
+                Where-Object { $_.InstanceID -eq "Microsoft:$Id" }
+        }
+        $settings = & $read
         if ($settings.AutomaticRecoveryAction -eq 2) { return }
         $settings.AutomaticRecoveryAction = 2
         $service = Get-WmiObject @hyperV -Class Msvm_VirtualSystemManagementService
         $code = $service.ModifySystemSettings($settings.GetText(1)).ReturnValue
         # 4096 means that a job makes the change.
         if ($code -notin 0, 4096) { throw "ModifySystemSettings returned $code" }
+        for ($round = 0; (& $read).AutomaticRecoveryAction -ne 2; $round++) {
+            if ($round -eq 20) { throw 'the setting has not changed' }
+            Start-Sleep -Milliseconds 250
+        }
     } catch {
         # Start the guest anyway, because it cannot boot again on a node that has lost its disks.
         "warning: cannot set AutomaticRecoveryAction, so Hyper-V may restart a fenced guest: $_"

@@ -48,7 +48,9 @@ fn provoke_requests(nic: u32, addr: Ipv4Addr, routers: &BTreeSet<IpAddr>) -> io:
     type Delete = extern "system" fn(&MIB_IPNET_ROW2) -> u32;
     // SAFETY: `Delete` is the signature of this function.
     let delete: Delete = unsafe { win32::optional(LIBRARY, c"DeleteIpNetEntry2") }?;
-    let known = rows!(GetIpNetTable2)?.into_iter().filter(|it| it.InterfaceIndex == nic);
+    // An empty table is reported as an error (`GetIpNetTable2`), and the routers must still be asked.
+    let known =
+        rows!(GetIpNetTable2).unwrap_or_default().into_iter().filter(|it| it.InterfaceIndex == nic);
     let known = Vec::from_iter(known.map(|row| (ip_of(&row.Address), row.State)));
     let socket = UdpSocket::bind((addr, 0))?;
     socket.set_nonblocking(true)?;
@@ -95,8 +97,6 @@ fn advertise(nic: u32, addr: Ipv6Addr) -> io::Result<()> {
     socket.set_multicast_if_v6(nic)?;
     // Receivers drop an advertisement with any other hop limit (RFC 4861, 7.1.2).
     socket.set_multicast_hops_v6(255)?;
-    // This machine must not receive the advertisement, or it could report a duplicate address.
-    socket.set_multicast_loop_v6(false)?;
     socket.set_nonblocking(true)?;
     let to = SocketAddrV6::new(ALL_NODES, 0, 0, nic);
     socket.send_to(&advertisement(addr, mac), &to.into()).map(drop)

@@ -9,6 +9,7 @@
 //! | after the image was renamed to `disk.img` | `disk.img`, `before-N` | is not needed |
 
 use std::{
+    collections::BTreeMap,
     fs, io,
     path::{Path, PathBuf},
     sync::Arc,
@@ -32,6 +33,9 @@ use super::{
 };
 use crate::storage::image::{self, resident::ResidentMemory};
 
+/// The folder of the working files.
+const WORK: &str = "adopting";
+
 pub(crate) struct DiskAdoption<'a> {
     pub(crate) host: Arc<dyn DiskHost>,
     pub(crate) place: &'a DiskPlace,
@@ -44,6 +48,9 @@ pub(crate) struct DiskAdoption<'a> {
 pub(crate) fn run_all(all: &[(DiskAdoption<'_>, Option<u64>)]) -> Result<()> {
     security::act_as_backup_program();
     let _claims: Vec<_> = all.iter().map(|(one, _)| one.claim()).collect::<Result<_>>()?;
+    if all.len() > 1 {
+        check_all(all).context("no directory was changed")?;
+    }
     let mut copied = Vec::new();
     let filled = all.iter().try_for_each(|(one, size)| {
         copied.extend(one.fill(*size)?.map(|survey| (&one.place.dir, survey)));
@@ -57,11 +64,58 @@ pub(crate) fn run_all(all: &[(DiskAdoption<'_>, Option<u64>)]) -> Result<()> {
         })
     });
     let done = filled.context("no directory was changed").and_then(|()| {
-        let finished = all.iter().try_for_each(|(one, _)| one.finish());
+        let finished = move_all_aside(all);
+        let finished = finished.and_then(|()| all.iter().try_for_each(|(one, _)| one.finish()));
         finished.context("nothing is lost; run the command again")
     });
-    all.iter().for_each(|(one, _)| one.tidy());
+    for (one, _) in all {
+        one.tidy(copied.iter().any(|(dir, _)| **dir == one.place.dir));
+    }
     done
+}
+
+/// Refuses at once what would otherwise be refused after the earlier directories have been copied.
+fn check_all(all: &[(DiskAdoption<'_>, Option<u64>)]) -> Result<()> {
+    let mut needed_on = BTreeMap::new();
+    for (DiskAdoption { host, place, report }, size) in all {
+        // Working files show an interrupted attempt, whose space is about to be reused.
+        if place.inspect(&**host)? != PlaceContent::Files || place.folder.join(WORK).exists() {
+            continue;
+        }
+        report(format!("checking {}", place.dir.display()));
+        place.check(&place.dir)?;
+        let (needed, mut drive) =
+            (TreeSurvey::of(&place.dir)?.room(), DriveRoom::at(&place.folder)?);
+        let earlier: &mut u64 = needed_on.entry(place.dir.components().next()).or_default();
+        drive.free = drive.free.saturating_sub(*earlier);
+        *earlier += needed;
+        size_for(needed, drive, *size).with_context(|| place.dir.display().to_string())?;
+    }
+    Ok(())
+}
+
+/// Moves all directories away, or none. A program that only reads a directory is noticed no
+/// earlier than here, and the application must then be able to run again.
+fn move_all_aside(all: &[(DiskAdoption<'_>, Option<u64>)]) -> Result<()> {
+    let mut moved = Vec::new();
+    for (one, _) in all {
+        let aside = one.place.inspect(&*one.host).and_then(|content| match content {
+            PlaceContent::Empty | PlaceContent::Files => one.place.move_aside().map(Some),
+            PlaceContent::Missing | PlaceContent::Junction => Ok(None),
+        });
+        match aside {
+            Ok(aside) => moved.extend(aside.map(|aside| (one, aside))),
+            Err(error) => {
+                moved.iter().try_for_each(|(one, aside)| rename_durably(aside, &one.place.dir))?;
+                return Err(error);
+            }
+        }
+    }
+    // The removal succeeds only for a directory that was empty.
+    for (one, aside) in moved.iter().filter(|(_, aside)| fs::remove_dir(aside).is_err()) {
+        (one.report)(one.place.whereabouts(aside));
+    }
+    Ok(())
 }
 
 impl DiskAdoption<'_> {
@@ -104,17 +158,21 @@ impl DiskAdoption<'_> {
         rename_durably(&self.file("filled.img"), &self.place.image())
     }
 
-    /// Removes the working files, unless the next attempt needs them to finish.
-    fn tidy(&self) {
-        let content = self.place.inspect(&*self.host);
-        if self.place.image().exists() || matches!(content, Ok(PlaceContent::Files)) {
+    /// Removes the working files, unless the next attempt needs them to finish. An empty directory
+    /// that this attempt has not copied may stand in for files that were moved away.
+    fn tidy(&self, was_copied: bool) {
+        let is_in_place = match self.place.inspect(&*self.host) {
+            Ok(PlaceContent::Empty) => was_copied,
+            content => matches!(content, Ok(PlaceContent::Files)),
+        };
+        if self.place.image().exists() || is_in_place {
             // Leftover files only waste space, so errors are ignored.
             let _ = self.clear();
         }
     }
 
     fn file(&self, name: &str) -> PathBuf {
-        self.place.folder.join("adopting").join(name)
+        self.place.folder.join(WORK).join(name)
     }
 
     fn clear(&self) -> io::Result<()> {

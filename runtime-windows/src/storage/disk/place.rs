@@ -120,26 +120,37 @@ impl DiskPlace {
     /// `before-N` and reports where they are.
     pub(super) fn take(&self, host: &dyn DiskHost, report: &dyn Fn(String)) -> Result<()> {
         let dir = self.dir.display();
-        let in_use =
-            |error| anyhow!("{dir} cannot be moved away: {error}; stop the programs that use it");
         match self.inspect(host)? {
             PlaceContent::Junction => return Ok(()),
             PlaceContent::Missing => {}
-            PlaceContent::Empty => fs::remove_dir(&self.dir).map_err(in_use)?,
-            PlaceContent::Files => {
-                let free = (1..u32::MAX).map(|number| self.before(number)).find(|at| !at.exists());
-                let aside = free.context(
-                    "no unused folder name is left for the directory's previous contents",
-                )?;
-                store::rename(&self.dir, &aside).map_err(in_use)?;
-                let aside = aside.display();
-                report(format!(
-                    "the previous contents of {dir} are in {aside}: delete that folder \
-                    when all is well"
-                ));
+            PlaceContent::Empty => {
+                fs::remove_dir(&self.dir).map_err(|error| self.in_use(&error))?
             }
+            PlaceContent::Files => report(self.whereabouts(&self.move_aside()?)),
         }
         host.link(&self.dir, &self.data()).with_context(|| format!("cannot make {dir} a junction"))
+    }
+
+    /// Renames the directory to a new folder `before-N`, and returns that folder.
+    pub(super) fn move_aside(&self) -> Result<PathBuf> {
+        let free = (1..u32::MAX).map(|number| self.before(number)).find(|at| !at.exists());
+        let aside =
+            free.context("no unused folder name is left for the directory's previous contents")?;
+        store::rename(&self.dir, &aside).map_err(|error| self.in_use(&error))?;
+        Ok(aside)
+    }
+
+    /// Tells the user that the directory's files are now in `aside`.
+    pub(super) fn whereabouts(&self, aside: &Path) -> String {
+        let (dir, aside) = (self.dir.display(), aside.display());
+        format!(
+            "the previous contents of {dir} are in {aside}: delete that folder when all is well"
+        )
+    }
+
+    fn in_use(&self, error: &std::io::Error) -> anyhow::Error {
+        let dir = self.dir.display();
+        anyhow!("{dir} cannot be moved away: {error}; stop the programs that use it")
     }
 
     /// Checks that all paths from `<tocheck>` exist under `root`.

@@ -5,6 +5,7 @@
 //! keep. If the daemon ends meanwhile, the copy continues, and a lock keeps a second copy out.
 
 use std::{
+    fs::File,
     io::{self, BufRead as _, BufReader},
     process::{Command, Stdio},
 };
@@ -12,10 +13,7 @@ use std::{
 use anyhow::{Context as _, Result, bail};
 use havre_runtime::{
     packages::{ConfiguredDisk, InstalledModule},
-    system::{
-        script::output_text,
-        watchdog::{services_of, started_services},
-    },
+    system::script::output_text,
     volume::block::size,
 };
 
@@ -30,7 +28,7 @@ pub(super) struct FolderMover<'a> {
     havre: Box<dyn Fn() -> io::Result<Command> + 'a>,
     name: &'a str,
     disks: Vec<ConfiguredDisk>,
-    /// The module's services that are running, in the order in which they start.
+    /// The module's services that must be stopped, in the order in which they start.
     services: Vec<String>,
     report: &'a dyn Fn(String),
 }
@@ -39,14 +37,11 @@ impl<'a> FolderMover<'a> {
     pub(super) fn of(
         console: &'a Console,
         module: &'a InstalledModule,
+        services: &[String],
         report: &'a dyn Fn(String),
     ) -> Self {
         let variables = || module.config.user.iter().flat_map(|user| &user.variables);
-        let (listed, mut services) = (started_services(variables()), services_of(&module.config));
-        services.sort_by_key(|name| listed.iter().position(|it| it == name).unwrap_or(usize::MAX));
-        // If a service cannot be queried and does run, the copy fails because its files are in use.
-        services
-            .retain(|name| console.machine.service(name).ok().flatten().is_some_and(|it| it.runs));
+        let services = services.to_vec();
         let havre = Box::new(move || {
             let mut command = Command::new(std::env::current_exe()?);
             // The variables may set the time limit of the services.
@@ -72,7 +67,11 @@ impl<'a> FolderMover<'a> {
     }
 
     pub(super) fn failure(&self, error: &anyhow::Error) -> AdoptionFailure {
-        let is_unchanged = self.disks.iter().all(ConfiguredDisk::is_plain_folder);
+        // A copy that has outlived an earlier daemon still holds its lock, and will move the folders.
+        let is_busy = |disk: &ConfiguredDisk| {
+            File::open(disk.image.with_file_name("lock")).is_ok_and(|lock| lock.try_lock().is_err())
+        };
+        let is_unchanged = self.disks.iter().all(|disk| disk.is_plain_folder() && !is_busy(disk));
         AdoptionFailure { error: format!("{error:#}"), is_unchanged, restarted: Vec::new() }
     }
 

@@ -3,7 +3,12 @@
 use std::{
     cell::RefCell,
     fs::File,
+    os::windows::fs::OpenOptionsExt as _,
     panic::{AssertUnwindSafe, catch_unwind},
+};
+
+use windows_sys::Win32::Storage::FileSystem::{
+    FILE_FLAG_BACKUP_SEMANTICS, FILE_SHARE_READ, FILE_SHARE_WRITE,
 };
 
 use super::{model::ModelFault, *};
@@ -117,6 +122,14 @@ fn of_several_directories_none_changes_before_all_are_copied() -> Result<()> {
     };
     assert_refused(adopt([SIZE, 1 << 20], &drop), "larger --size");
     sites.iter().for_each(assert_untouched);
+    assert!(!sites[0].host.plan(None).contains(&"log_in"), "refused before the first copy");
+    // A reader that allows no deletion keeps the second directory from being renamed.
+    let mut reader = File::options();
+    reader.read(true).share_mode(FILE_SHARE_READ | FILE_SHARE_WRITE);
+    let reader = reader.custom_flags(FILE_FLAG_BACKUP_SEMANTICS).open(&sites[1].place.dir)?;
+    assert_refused(adopt([SIZE; 2], &drop), "cannot be moved away");
+    sites.iter().for_each(assert_untouched);
+    drop(reader);
     let (second, late) = (format!("scanning {}", sites[1].place.dir.display()), "late");
     let meddle =
         |line| drop((line == second).then(|| fs::write(sites[0].place.dir.join(late), "")));
