@@ -1,6 +1,7 @@
 //! Tests the farm's packet filter, in the kernel and in user mode, with three machines and a
-//! client. A farm hashes its clients into buckets, and each bucket has one owner node. The tests check which node
-//! replies to which client when buckets move, nodes fail and daemons restart. They need root.
+//! client. A farm hashes its clients into buckets, and each bucket has one owner node. The tests
+//! check which node replies to which client when buckets move, nodes fail and daemons restart. They
+//! need root.
 
 use std::{
     io,

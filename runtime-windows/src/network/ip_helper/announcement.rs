@@ -48,7 +48,7 @@ fn provoke_requests(nic: u32, addr: Ipv4Addr, routers: &BTreeSet<IpAddr>) -> io:
     type Delete = extern "system" fn(&MIB_IPNET_ROW2) -> u32;
     // SAFETY: `Delete` is the signature of this function.
     let delete: Delete = unsafe { win32::optional(LIBRARY, c"DeleteIpNetEntry2") }?;
-    // An empty table is reported as an error (`GetIpNetTable2`), and the routers must still be asked.
+    // An empty table is reported as an error (`GetIpNetTable2`), but the routers must be asked.
     let known =
         rows!(GetIpNetTable2).unwrap_or_default().into_iter().filter(|it| it.InterfaceIndex == nic);
     let known = Vec::from_iter(known.map(|row| (ip_of(&row.Address), row.State)));

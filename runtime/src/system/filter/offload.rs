@@ -26,7 +26,7 @@ struct PacketLayout {
 }
 
 /// Calls `emit` with the frame as it would be on the wire. If the frame is a TCP packet of more
-/// than `mtu` bytes, `emit` is called with each segment. Other frames that are too long are dropped.
+/// than `mtu` bytes, `emit` is called with each segment. Any other longer frame is dropped.
 pub fn as_on_the_wire(frame: &mut [u8], mtu: usize, mut emit: impl FnMut(&[u8])) {
     let Some(layout) = PacketLayout::of(frame) else {
         let fits = ethernet(frame).is_some_and(|ethernet| frame.len() <= ethernet.next + mtu);
@@ -204,7 +204,7 @@ mod tests {
         }
 
         #[test]
-        fn damaged_headers_cause_no_panic(v4: bool, at in 0..74usize, byte: u8, cut in 0..3000usize) {
+        fn damage_causes_no_panic(v4: bool, at in 0..74usize, byte: u8, cut in 0..3000usize) {
             let mut frame = merged(if v4 { IPV4 } else { IPV6 }, &[7; 2000]);
             frame[at] = byte;
             frame.truncate(cut);

@@ -1,8 +1,8 @@
 //! The packet filter in user mode, for Windows and for Linux kernels that refuse XDP.
 //!
-//! The operating system diverts the frames for the virtual IP addresses to a [`FrameLink`]. A thread
-//! decides on each frame with the code of the XDP program. The link then hands the frame to the
-//! local network stack, sends it out again, or drops it. Only the links differ between systems.
+//! The operating system diverts the frames for the virtual IP addresses to a [`FrameLink`]. A
+//! thread decides on each frame with the code of the XDP program. The link then hands the frame to
+//! the local network stack, sends it out again, or drops it. Only the links differ between systems.
 //! See docs/adr/0025-packet-filter-in-user-mode.md.
 
 use std::{

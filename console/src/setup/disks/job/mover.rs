@@ -67,7 +67,7 @@ impl<'a> FolderMover<'a> {
     }
 
     pub(super) fn failure(&self, error: &anyhow::Error) -> AdoptionFailure {
-        // A copy that has outlived an earlier daemon still holds its lock, and will move the folders.
+        // A copy that has outlived an earlier daemon holds its lock, and will move the folders.
         let is_busy = |disk: &ConfiguredDisk| {
             File::open(disk.image.with_file_name("lock")).is_ok_and(|lock| lock.try_lock().is_err())
         };

@@ -122,7 +122,7 @@ fn of_several_directories_none_changes_before_all_are_copied() -> Result<()> {
     };
     assert_refused(adopt([SIZE, 1 << 20], &drop), "larger --size");
     sites.iter().for_each(assert_untouched);
-    assert!(!sites[0].host.plan(None).contains(&"log_in"), "refused before the first copy");
+    assert!(!sites[0].host.plan(None).contains(&"log_in"), "refused before anything is copied");
     // A reader that allows no deletion keeps the second directory from being renamed.
     let mut reader = File::options();
     reader.read(true).share_mode(FILE_SHARE_READ | FILE_SHARE_WRITE);
