@@ -85,7 +85,7 @@ fn only_the_owner_replies_under_a_virtual_ethernet_address() {
 fn only_the_owner_replies_when_one_node_forwards() {
     need::root();
     need::programs(&["ip"]);
-    let farm = FilterFarm::start(InterfaceKind::VmacDirected, &by_third);
+    let farm = FilterFarm::start_with(FilterChoice::Native, InterfaceKind::VmacDirected, &by_third);
     assert_eq!(farm.node(0).filters.modes()[0].1, Some(AttachMode::Native));
     compare(&farm, &by_third);
     let leader = farm.lab.machine(0).in_network(|| mac_of("net0"));

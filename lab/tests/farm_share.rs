@@ -295,7 +295,7 @@ fn wait_standing(crowd: &Crowd, count: usize) {
 
 #[test]
 fn a_directed_address_resolves_to_the_leader_and_moves_when_the_leader_fails() {
-    move_directed_address(FilterChoice::Automatic);
+    move_directed_address(FilterChoice::Native);
 }
 
 #[test]
@@ -309,7 +309,7 @@ fn move_directed_address(choice: FilterChoice) {
     farm.start_all().expect("three nodes share");
     for node in 0..3 {
         let text = xdp_of(&farm, node);
-        let in_driver = choice == FilterChoice::Automatic;
+        let in_driver = choice == FilterChoice::Native;
         assert_eq!(text.contains(" xdp "), in_driver, "node{}: {text}", node + 1);
     }
     let clients = add_clients(&farm);

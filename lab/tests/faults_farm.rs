@@ -150,6 +150,9 @@ fn a_node_that_loses_its_filter_finishes_its_stop_script_and_serves_again() {
     let seen = std::fs::read_to_string(note).expect("the stop script has run to its end");
     assert!(seen.contains(&Lab::virtual_v4(0).to_string()), "{seen}");
     assert!(site.shell(0, "tc filter show dev net0 ingress").contains("havre-f"));
+
+    site.shell(0, "tc filter add dev net0 ingress pref 1 protocol ip u32 match u32 0 0 flowid 1:1");
+    site.says(0, "state", &["WAIT NotReady", "a tc rule with the priority 1 could bypass it"]);
 }
 
 #[test]

@@ -215,7 +215,7 @@ pub(crate) fn print_user_mode(rounds: usize, program: &Path) -> Result<()> {
     println!("| requests per second | XDP | user mode | ratio |\n|---|---|---|---|");
     for interface in ["vmac_directed", "vmac_invisible"] {
         let site = |choice| WebBenchmark::new(interface, choice, program);
-        let sites = [site(FilterChoice::Automatic)?, site(FilterChoice::User)?];
+        let sites = [site(FilterChoice::Native)?, site(FilterChoice::User)?];
         sites.iter().try_for_each(|site| site.wait(BalancerKind::Farm))?;
         for (keep, connections) in [(true, "connections kept"), (false, "a new one each time")] {
             let mut figures = [const { Vec::new() }; 2];
@@ -234,7 +234,7 @@ pub(crate) fn print_user_mode(rounds: usize, program: &Path) -> Result<()> {
 /// Runs the measurement and prints its tables.
 pub(crate) fn print(rounds: usize, program: &Path) -> Result<()> {
     for interface in ["vmac_directed", "vmac_invisible"] {
-        let site = WebBenchmark::new(interface, FilterChoice::Automatic, program)?;
+        let site = WebBenchmark::new(interface, FilterChoice::Native, program)?;
         let kinds: Vec<BalancerKind> =
             BALANCER_KINDS.into_iter().filter(|kind| kind.is_possible()).collect();
         for kind in &kinds {

@@ -120,7 +120,10 @@ impl FilterFarm {
         for number in 0..NODES {
             lab.add_machine(&format!("node{number}"), &[]).expect("a machine can be added");
         }
-        lab.carry_whole_frames().expect("the ports are virtual cables");
+        // All other modes must work with the offloads that a veth has by default.
+        if choice == FilterChoice::Native {
+            lab.carry_whole_frames().expect("the ports are virtual cables");
+        }
         lab.as_client(|| {
             let mut netlink = Netlink::open(NetlinkFamily::Route).expect("netlink opens");
             let all = interface::interfaces(&mut netlink).expect("interfaces can be read");

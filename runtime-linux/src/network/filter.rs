@@ -34,10 +34,7 @@ use crate::network::{
     interface::{self, Interface},
     netlink::{Netlink, NetlinkFamily},
     tcp_reset::connections_of,
-    vip::{
-        self, NodeAddresses,
-        detect::{DuplicateDetection, claimant},
-    },
+    vip::{self, NodeAddresses, detect::holder},
     xdp::{self, FilterError, InterfaceFilter, bpffs, capability, reader},
 };
 
@@ -46,6 +43,8 @@ use crate::network::{
 pub enum FilterChoice {
     /// In the kernel if possible, and otherwise in user mode.
     Automatic,
+    /// Like `Automatic`, but in the driver even on a veth, whose other end must be prepared for it.
+    Native,
     User,
 }
 
@@ -57,6 +56,7 @@ impl FilterChoice {
     pub const fn name(self) -> &'static str {
         match self {
             Self::Automatic => "auto",
+            Self::Native => "native",
             Self::User => "user",
         }
     }
@@ -64,8 +64,10 @@ impl FilterChoice {
     pub(crate) fn from_environment() -> Result<Self> {
         let value = env::var_os(Self::VARIABLE).filter(|value| !value.is_empty());
         let Some(value) = value else { return Ok(Self::Automatic) };
-        let choice = [Self::Automatic, Self::User].into_iter().find(|c| value == c.name());
-        choice.with_context(|| format!("{} is {value:?}: write auto or user", Self::VARIABLE))
+        let choice =
+            [Self::Automatic, Self::Native, Self::User].into_iter().find(|c| value == c.name());
+        choice
+            .with_context(|| format!("{} is {value:?}: write auto, native or user", Self::VARIABLE))
     }
 }
 
@@ -98,10 +100,18 @@ impl LinuxFilters {
     /// other kind, which is removed only afterwards, so that no frame goes unfiltered.
     fn attach(&self, place: &FilterPlace, plan: &InterfacePlan) -> Result<RunningFilter> {
         let mut context = format!("cannot filter the packets on {} in user mode", place.name);
-        if self.choice == FilterChoice::Automatic {
+        if self.choice != FilterChoice::User {
             let is_veth = read_interface(place.index)?.is_some_and(|nic| nic.is_veth);
             let attached = self.load_xdp(place).and_then(|mut filter| {
-                attach_xdp(&mut filter, plan, is_veth)?;
+                // In native mode, a veth loses the offloads of a frame that the filter forwards. It
+                // also ignores a rewritten Ethernet address (Linux 6.1 `drivers/net/veth.c` calls
+                // `eth_type_trans` twice).
+                let may_be_native =
+                    self.choice == FilterChoice::Native && plan.virtual_macs.is_empty();
+                if is_veth && !may_be_native {
+                    filter.prefer_generic();
+                }
+                set_xdp(&mut filter, plan)?;
                 Ok(filter)
             });
             match attached {
@@ -123,29 +133,6 @@ impl LinuxFilters {
         }
         Ok(RunningFilter::User(filter))
     }
-}
-
-fn attach_xdp(
-    filter: &mut InterfaceFilter,
-    plan: &InterfacePlan,
-    is_veth: bool,
-) -> Result<(), FilterError> {
-    if is_veth && !plan.virtual_macs.is_empty() {
-        // In native mode, a veth treats a frame as addressed to another host even after the filter
-        // has written this host's Ethernet address into it (Linux 6.1 `drivers/net/veth.c` calls
-        // `eth_type_trans` twice).
-        filter.prefer_generic();
-    }
-    set_xdp(filter, plan)?;
-    if is_veth && filter.mode() == Some(AttachMode::Native) {
-        // Linux 6.1 `drivers/net/veth.c`: `veth_xdp_xmit` needs the peer's NAPI.
-        warn!(
-            interface = filter.interface().0,
-            "on a veth, the frames that the filter sends back (ARP replies, packets for other \
-             nodes) are lost unless the other end has an XDP program or GRO"
-        );
-    }
-    Ok(())
 }
 
 fn set_xdp(filter: &mut InterfaceFilter, plan: &InterfacePlan) -> Result<(), FilterError> {
@@ -196,7 +183,7 @@ impl FilterSystem for LinuxFilters {
     }
 
     fn resolve(&self, place: &FilterPlace, addr: IpAddr) -> Option<EthernetAddress> {
-        claimant(&read_interface(place.index).ok()??, addr, DuplicateDetection::Thorough).ok()?
+        holder(&read_interface(place.index).ok()??, addr).ok()?
     }
 
     fn neighbours(&self) -> Vec<LinkNeighbour> {
@@ -268,6 +255,9 @@ impl AttachedFilter for LinuxFilter {
                 if let Some(failure) = filter.failure() {
                     bail!("the packet filter on {name} has stopped: {failure}");
                 }
+                filter
+                    .check_precedence()
+                    .with_context(|| format!("the packet filter on {name}"))?;
                 filter.is_attached().unwrap_or(true)
             }
             _ => read_interface(place.index).ok().flatten().is_none_or(|nic| nic.xdp.is_some()),

@@ -306,7 +306,7 @@ impl InterfaceFilter {
         let (interface, index) = (self.interface.clone(), self.index);
         let program = program(&mut self.ebpf);
         let mut reason =
-            "native mode was not tried, because a veth loses rewritten MAC addresses in that mode"
+            "native mode was not tried, because a veth damages forwarded frames in that mode"
                 .to_owned();
         if !self.generic_only {
             match program.attach_to_if_index(index, XdpMode::Driver) {

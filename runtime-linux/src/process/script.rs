@@ -56,7 +56,10 @@ pub(crate) fn ordinary_command(place: &ScriptPlace, path: &Path) -> Command {
     // A module that an earlier release has applied has no generated file. Its scripts may rely on
     // the machine's namespace.
     if place.envfiles.iter().any(|file| vhost::is_generated(file)) {
-        command.env(vhost::NAMESPACE_VARIABLE, "yes");
+        command.env(
+            vhost::NAMESPACE_VARIABLE,
+            std::fs::read_link("/proc/self/ns/uts").unwrap_or_default(),
+        );
         // SAFETY: between fork and exec only the system call unshare is made.
         unsafe { command.pre_exec(|| namespace::unshare(UnshareFlags::NEWUTS)) };
     }

@@ -20,7 +20,7 @@ use super::{
 };
 use crate::system::{host::HostSystem, plain, store::write_private};
 
-/// The variable that tells an `envfile` that its process has a UTS namespace of its own.
+/// The variable that names the machine's UTS namespace, which an `envfile` never renames.
 pub const NAMESPACE_VARIABLE: &str = "HAVRE_OWN_HOST_NAME";
 /// The first line of an `envfile`. It identifies the files that Havre may replace, so it must never
 /// change.
@@ -53,6 +53,13 @@ fn fault_of(host: &VirtualHostName, system: HostSystem) -> Option<(&'static str,
     }
     if host.name.len() > NAME_BYTES_MAX {
         return Some(("is longer than Linux allows", "use at most 64 characters"));
+    }
+    let is_label = |label: &str| {
+        let inner = !label.is_empty() && !label.starts_with('-') && !label.ends_with('-');
+        inner && label.chars().all(|c| c.is_ascii_alphanumeric() || c == '-')
+    };
+    if !host.name.split('.').all(is_label) {
+        return Some(("is no valid host name", "use letters, digits, inner hyphens and dots"));
     }
     let is_plain = Path::new(&host.envfile).file_name().is_some_and(|name| *name == *host.envfile);
     (!is_plain).then_some((
@@ -89,7 +96,8 @@ pub fn is_generated(path: &Path) -> bool {
 pub(super) fn generate(config: &ModuleConfig, bin: &Path) -> Result<(), ModuleError> {
     // Without a namespace, as in an administrator's shell, `hostname` would rename the machine.
     let guard = format!(
-        "{HEADER}[ -n \"${{{NAMESPACE_VARIABLE}-}}\" ] || \
+        "{HEADER}case ${{{NAMESPACE_VARIABLE}-}} in \
+         \"$(readlink /proc/self/ns/uts)\") false ;; uts:*) ;; *) false ;; esac || \
          {{ echo 'only the scripts of the running module get the virtual host name' >&2; \
          return 0; }}\n"
     );

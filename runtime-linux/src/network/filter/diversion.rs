@@ -20,7 +20,7 @@ use havre_ebpf::packet::{ARP, ICMPV6, IPV4, IPV6};
 
 use crate::network::{
     arp::EthernetAddress,
-    netlink::{CREATE, EXCLUSIVE, Netlink, NetlinkBody, u32_at},
+    netlink::{CREATE, EXCLUSIVE, Netlink, NetlinkBody, NetlinkFamily, u32_at},
 };
 
 const NEW_QDISC: u16 = 36;
@@ -121,11 +121,30 @@ fn explained(error: io::Error) -> io::Error {
     io::Error::new(error.kind(), text)
 }
 
+/// Returns the priorities of all rules of an interface.
+fn priorities(netlink: &mut Netlink, index: u32) -> io::Result<Vec<u32>> {
+    netlink.dump(GET_RULE, &message(index, 0, INGRESS, 0), |_, body| Some(u32_at(body, 16)? >> 16))
+}
+
 /// Returns the priorities at which an interface has Havre's rules.
 pub(super) fn installed(netlink: &mut Netlink, index: u32) -> io::Result<Vec<u32>> {
-    netlink.dump(GET_RULE, &message(index, 0, INGRESS, 0), |_, body| {
-        Some(u32_at(body, 16)? >> 16).filter(|priority| PRIORITIES.contains(priority))
-    })
+    let mut all = priorities(netlink, index)?;
+    all.retain(|priority| PRIORITIES.contains(priority));
+    Ok(all)
+}
+
+/// Fails if another program's rule comes before Havre's, because that rule could take frames past
+/// the filter. If the kernel cannot be asked, assumes that there is none.
+pub(super) fn check_precedence(index: u32) -> io::Result<()> {
+    let all = Netlink::open(NetlinkFamily::Route).and_then(|mut link| priorities(&mut link, index));
+    let [first, last] = PRIORITIES;
+    match all.unwrap_or_default().into_iter().find(|priority| *priority < first) {
+        Some(priority) => Err(io::Error::other(format!(
+            "a tc rule with the priority {priority} could bypass it: remove that rule, or give it \
+             a priority above {last}"
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// Removes Havre's rules from an interface, if it has any.

@@ -43,6 +43,7 @@ pub(super) struct TapFilter {
 
 impl TapFilter {
     pub(super) fn start(place: &FilterPlace, plan: &InterfacePlan) -> io::Result<Self> {
+        diversion::check_precedence(place.index)?;
         let name = format!("{PREFIX}{}", place.index);
         let link = TapLink::open(&name, mark()?)?;
         // With IPv6, the device would send frames of its own. The file is absent without IPv6.
@@ -94,6 +95,10 @@ impl TapFilter {
 
     pub(super) fn failure(&self) -> Option<String> {
         self.filter.failure()
+    }
+
+    pub(super) fn check_precedence(&self) -> io::Result<()> {
+        diversion::check_precedence(self.nic)
     }
 
     /// Returns whether the rules and the device are still as [`set`](Self::set) has made them.

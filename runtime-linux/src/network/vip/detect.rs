@@ -51,6 +51,39 @@ pub(crate) fn claimant_except(
     detection: DuplicateDetection,
     ignored: &dyn Fn(EthernetAddress) -> bool,
 ) -> io::Result<Option<EthernetAddress>> {
+    ask(interface, addr, detection, &|frame, own| {
+        claim_in(frame, own, addr).filter(|mac| !ignored(*mac))
+    })
+}
+
+/// Returns the Ethernet address of the host that has `addr`. Unlike [`claimant`], it is not misled
+/// by a third host that probes for the address at the same time.
+pub(crate) fn holder(interface: &Interface, addr: IpAddr) -> io::Result<Option<EthernetAddress>> {
+    ask(interface, addr, DuplicateDetection::Thorough, &|frame, _| holder_in(frame, addr))
+}
+
+fn holder_in(frame: &[u8], addr: IpAddr) -> Option<EthernetAddress> {
+    // A probe counts as a claim only against a higher Ethernet address, so zero excludes probes.
+    claim_in(frame, [0; 6], addr)
+}
+
+fn claim_in(frame: &[u8], own: EthernetAddress, addr: IpAddr) -> Option<EthernetAddress> {
+    match addr {
+        IpAddr::V4(addr) => arp::claimant(frame, own, addr),
+        IpAddr::V6(addr) => nd::claimant(frame, own, addr),
+    }
+}
+
+/// Finds a host in a frame. It also gets this node's Ethernet address.
+type FrameSearch<'a> = &'a dyn Fn(&[u8], EthernetAddress) -> Option<EthernetAddress>;
+
+/// Probes for `addr`, and returns the first host that `search` finds.
+fn ask(
+    interface: &Interface,
+    addr: IpAddr,
+    detection: DuplicateDetection,
+    search: FrameSearch<'_>,
+) -> io::Result<Option<EthernetAddress>> {
     let (Some(own), true, true) = (interface.mac, interface.resolves, interface.running) else {
         return Ok(None);
     };
@@ -75,11 +108,7 @@ pub(crate) fn claimant_except(
             begun + listen
         };
         while let Some(frame) = socket.receive(&mut buffer, end)? {
-            let found = match addr {
-                IpAddr::V4(addr) => arp::claimant(frame, own, addr),
-                IpAddr::V6(addr) => nd::claimant(frame, own, addr),
-            };
-            let found = found.filter(|mac| !ignored(*mac));
+            let found = search(frame, own);
             frames += 1;
             if found.is_some() || frames > FRAMES_MAX {
                 return Ok(found);
@@ -87,4 +116,24 @@ pub(crate) fn claimant_except(
         }
     }
     Ok(None)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{Ipv4Addr, Ipv6Addr};
+
+    use super::*;
+
+    #[test]
+    fn a_host_that_probes_for_an_address_is_not_its_holder() {
+        let (low, own) = ([2, 0, 0, 0, 0, 1], [2, 0, 0, 0, 0, 9]);
+        let (v4, v6) = (Ipv4Addr::new(10, 0, 0, 1), Ipv6Addr::new(0xfd00, 0, 0, 0, 0, 0, 0, 1));
+        for (addr, probe, reply) in [
+            (v4.into(), arp::probe(low, v4).to_vec(), arp::announcements(low, v4)[1].to_vec()),
+            (v6.into(), nd::probe(low, v6), nd::announcement(low, v6)),
+        ] {
+            assert_eq!(claim_in(&probe, own, addr), Some(low));
+            assert_eq!([holder_in(&probe, addr), holder_in(&reply, addr)], [None, Some(low)]);
+        }
+    }
 }

@@ -96,6 +96,11 @@ impl FilterKeeper {
                 continue;
             }
             if state.macs.insert(place, mac) != Some(mac) {
+                // A table cannot give one Ethernet address to two nodes. The other node is asked
+                // again.
+                state
+                    .macs
+                    .retain(|other, known| *other == place || (other.0, *known) != (place.0, mac));
                 let interface = &query.interface.name;
                 info!(node = query.name, interface, mac = mac_text(mac), "node found");
                 if let Err(error) = state.apply(place.0) {
