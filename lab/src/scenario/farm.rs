@@ -87,6 +87,10 @@ pub(super) fn module(
     spec.module()
 }
 
+/// A client notices a reset only at its next request. The node that sent the reset may have given
+/// up the client's bucket this long before.
+const NOTICED_WITHIN: Duration = Duration::from_millis(500);
+
 /// Tracks which node takes which clients, and which nodes can reach each other.
 #[derive(Debug)]
 pub(super) struct FarmObserver {
@@ -94,6 +98,8 @@ pub(super) struct FarmObserver {
     clients: ScenarioClients,
     connections: BTreeMap<u32, ClientConnection>,
     broken: Vec<ConnectionBreak>,
+    /// The shares that nodes have had lately, each with the time at which it changed.
+    former_shares: Vec<(HostId, BucketSet, SimTime)>,
     /// Lines for the timeline.
     notes: Vec<String>,
     /// For each pair of nodes, the last time at which they could not reach each other.
@@ -130,6 +136,7 @@ impl FarmObserver {
             clients: ScenarioClients::start(stage, farm.clients_every, scale)?,
             connections: BTreeMap::new(),
             broken: Vec::new(),
+            former_shares: Vec::new(),
             notes: Vec::new(),
             apart_at: BTreeMap::new(),
             disturbed_at: BTreeMap::new(),
@@ -201,8 +208,11 @@ impl FarmObserver {
         }
         // The filters are read last, so that they already show the node that broke a connection.
         let events = self.clients.events();
-        let mut facts: Vec<Fact> =
-            self.filters.look(stage, holds)?.into_iter().map(Fact::Filtered).collect();
+        let before: BTreeMap<_, _> = nodes.iter().map(|host| (*host, self.taken(*host))).collect();
+        let changed = self.filters.look(stage, holds)?;
+        self.former_shares.retain(|(_, _, until)| now.since(*until) < NOTICED_WITHIN);
+        self.former_shares.extend(changed.iter().map(|host| (*host, before[host], now)));
+        let mut facts: Vec<Fact> = changed.into_iter().map(Fact::Filtered).collect();
         for event in events {
             facts.extend(self.take(stage, event, now));
         }
@@ -236,7 +246,11 @@ impl FarmObserver {
             ClientEvent::Broken(client, from, how) => {
                 let connection = self.connections.remove(&client)?;
                 let bucket = bucket_of(from);
+                let mut former = self.former_shares.iter();
+                let former =
+                    former.rfind(|(host, had, _)| *host != connection.host && had.contains(bucket));
                 let by = self.taker(stage, bucket, Some(connection.host));
+                let by = by.or(former.map(|(host, ..)| *host));
                 self.notes.push(format!(
                     "{} client {client:08x} from {from}, bucket {bucket}, connected since {}: \
                      {how}",
