@@ -6,7 +6,13 @@
 //! depends on Hyper-V's management service. Source: Microsoft, "Hyper-V WMI: Configuring Automatic
 //! Startup/Shutdown/Recovery Actions For Virtual Machines".
 
-use std::{fs, io, path::Path, thread};
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    thread,
+    time::Duration,
+};
 
 use tracing::warn;
 
@@ -16,9 +22,9 @@ use crate::process::{self, ProcessHandle, manager};
 const GUEST_NOTE: &str = "havre.guest";
 const WORKER: &str = "vmwp.exe";
 
-/// Kills the services, and the guest that is noted in `user_var`. No kill waits for another,
+/// Kills the services, and the guest that the note names. No kill waits for another,
 /// because the service manager may be slow to respond.
-pub(super) fn kill(services: &[String], user_var: Option<&Path>) {
+pub(super) fn kill(services: &[String], guest: Option<&GuestNote>) {
     thread::scope(|threads| {
         for service in services {
             let kill = move || {
@@ -31,17 +37,62 @@ pub(super) fn kill(services: &[String], user_var: Option<&Path>) {
                 kill();
             }
         }
-        if let Some(Err(error)) = user_var.map(kill_guest) {
+        let Some(note) = guest else { return };
+        // The remembered id comes first, because reading the note may wait for a disk that hangs.
+        let remembered = note.last_id().clone();
+        let first = kill_guest(&remembered);
+        let second =
+            note.read().and_then(|id| if id == remembered { Ok(()) } else { kill_guest(&id) });
+        if let Err(error) = first.and(second) {
             warn!(%error, "cannot turn off the Hyper-V guest: run Stop-VM -TurnOff");
         }
     });
 }
 
-fn kill_guest(user_var: &Path) -> io::Result<()> {
-    let id = match fs::read_to_string(user_var.join(GUEST_NOTE)) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        noted => noted?,
-    };
+/// The file that names a module's guest, and the id that it held lately.
+#[derive(Debug)]
+pub(super) struct GuestNote {
+    path: PathBuf,
+    last_id: Mutex<String>,
+}
+
+impl GuestNote {
+    pub(super) fn of(user_var: &Path) -> Self {
+        Self { path: user_var.join(GUEST_NOTE), last_id: Mutex::default() }
+    }
+
+    /// Starts a thread that reads the note each second, for as long as the result exists.
+    pub(super) fn followed(self) -> io::Result<Arc<Self>> {
+        let note = Arc::new(self);
+        let followed = Arc::downgrade(&note);
+        thread::Builder::new().name("guest-note".to_owned()).spawn(move || {
+            while let Some(note) = followed.upgrade() {
+                if let Ok(id) = note.read() {
+                    *note.last_id() = id;
+                }
+                thread::sleep(Duration::from_secs(1));
+            }
+        })?;
+        Ok(note)
+    }
+
+    fn last_id(&self) -> MutexGuard<'_, String> {
+        self.last_id.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns an empty text if no guest is named.
+    fn read(&self) -> io::Result<String> {
+        match fs::read_to_string(&self.path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(String::new()),
+            noted => noted,
+        }
+    }
+}
+
+fn kill_guest(id: &str) -> io::Result<()> {
+    if id.trim().is_empty() {
+        return Ok(());
+    }
     let is_noted = |line: &str| {
         let mut words = line.split(|it: char| !it.is_ascii_hexdigit() && it != '-');
         words.any(|word| !word.is_empty() && word.eq_ignore_ascii_case(id.trim()))
@@ -61,10 +112,7 @@ fn kill_guest(user_var: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 pub(super) mod tests {
-    use std::{
-        process::{Command, Stdio},
-        time::Duration,
-    };
+    use std::process::{Command, Stdio};
 
     use super::*;
     use crate::{process::job::Job, testing::mark};

@@ -84,7 +84,8 @@ impl ScriptRunner for WindowsScripts {
     }
 
     fn kill_services(&self) {
-        outside::kill(&started_services(&self.place.variables), Some(&self.place.user_var));
+        let guest = outside::GuestNote::of(&self.place.user_var);
+        outside::kill(&started_services(&self.place.variables), Some(&guest));
     }
 }
 

@@ -10,6 +10,7 @@ use std::{
     ffi::OsString,
     io,
     path::{Path, PathBuf},
+    sync::Arc,
     thread,
 };
 
@@ -29,7 +30,11 @@ use self::memory::SharedDeadlines;
 use crate::{
     daemon::{clock, event_log},
     network::{IpHelper, vip::ModuleAddresses},
-    process::{self, job::Job, outside},
+    process::{
+        self,
+        job::Job,
+        outside::{self, GuestNote},
+    },
     storage::disk,
 };
 
@@ -58,7 +63,7 @@ struct WindowsFence {
     /// The module's job object. The watchdog opens it at start-up, so that the job's name stays
     /// valid for the next daemon.
     job: Option<Job>,
-    user_var: Option<PathBuf>,
+    guest: Option<Arc<GuestNote>>,
 }
 
 impl WatchdogModule for WindowsFence {
@@ -75,7 +80,8 @@ impl WatchdogModule for WindowsFence {
     fn of(state_dir: &Path, module: InstalledModule) -> io::Result<Self> {
         let user_var = ScriptPlace::of(state_dir, &module).map(|place| place.user_var);
         let job = user_var.as_deref().map(Job::of_module).transpose()?;
-        Ok(Self { state_dir: state_dir.to_owned(), module, job, user_var })
+        let guest = user_var.map(|folder| GuestNote::of(&folder).followed()).transpose()?;
+        Ok(Self { state_dir: state_dir.to_owned(), module, job, guest })
     }
 
     fn remove_addresses(&self) {
@@ -104,7 +110,7 @@ impl WatchdogModule for WindowsFence {
         let services = watchdog::services_of(&self.module.config);
         let kill = || {
             process::raise_thread();
-            outside::kill(&services, self.user_var.as_deref());
+            outside::kill(&services, self.guest.as_deref());
         };
         thread::scope(|threads| {
             if thread::Builder::new().spawn_scoped(threads, kill).is_err() {
