@@ -342,7 +342,7 @@ fn a_filter_moves_to_user_mode_and_back_without_breaking_connections() {
 }
 
 #[test]
-fn a_refused_xdp_program_gives_way_to_user_mode_whose_removal_is_reported() {
+fn a_refused_xdp_program_gives_way_to_user_mode_whose_bypass_is_reported() {
     need::root();
     need::programs(&["tc"]);
     let farm = FilterFarm::start(InterfaceKind::VmacDirected, &by_third);
@@ -356,11 +356,14 @@ fn a_refused_xdp_program_gives_way_to_user_mode_whose_removal_is_reported() {
     });
     set.expect("the machine is on").expect("the filter can be set");
     assert_eq!(node.filters.modes()[0].1, Some(AttachMode::User));
-    shell(&farm, 0, "tc qdisc delete dev net0 clsact");
+    // This rule comes first among Havre's own rules, and takes every frame past them.
+    let priority = "$(tc filter show dev net0 ingress | grep -om1 'pref 480[01]')";
+    let rule = "protocol all handle ::1 u32 match u32 0 0 flowid 1:1";
+    shell(&farm, 0, &format!("tc filter add dev net0 ingress {priority} {rule}"));
     let begun = Instant::now();
     let wanted = FilterEvent::Failed { error: "the packet filter on net0 was taken away".into() };
     while !node.events.lock().expect("never poisoned").contains(&wanted) {
-        assert!(begun.elapsed() < Duration::from_secs(60), "the removal goes unnoticed");
+        assert!(begun.elapsed() < Duration::from_secs(60), "the bypass goes unnoticed");
         std::thread::sleep(Duration::from_millis(50));
     }
 }

@@ -126,7 +126,7 @@ fn priorities(netlink: &mut Netlink, index: u32) -> io::Result<Vec<u32>> {
     netlink.dump(GET_RULE, &message(index, 0, INGRESS, 0), |_, body| Some(u32_at(body, 16)? >> 16))
 }
 
-/// Returns the priorities at which an interface has Havre's rules.
+/// Returns the priority of each entry that an interface has at Havre's priorities.
 pub(super) fn installed(netlink: &mut Netlink, index: u32) -> io::Result<Vec<u32>> {
     let mut all = priorities(netlink, index)?;
     all.retain(|priority| PRIORITIES.contains(priority));

@@ -35,6 +35,8 @@ pub(super) struct TapFilter {
     tap: u32,
     /// The Ethernet address and the virtual IP addresses that the diversion was made for.
     diverted: (EthernetAddress, Vec<IpAddr>),
+    /// The priority of each entry that the diversion has made on the interface.
+    rules: Vec<u32>,
     /// A file in memory that shows the accepted buckets to other processes. See [`PublishedShare`].
     published: File,
     /// The module whose deadline is published.
@@ -54,6 +56,7 @@ impl TapFilter {
             nic: place.index,
             tap,
             diverted: ([0; 6], Vec::new()),
+            rules: Vec::new(),
             published: memfd_create(&name, MemfdFlags::CLOEXEC)?.into(),
             module: 0,
         };
@@ -70,6 +73,7 @@ impl TapFilter {
             // The kernel ignores an accepted frame unless it is addressed to the TAP device too.
             interface::bring_up(&mut netlink, self.tap, plan.own)?;
             diversion::divert(&mut netlink, (self.nic, self.tap), mark()?, &plan.addresses)?;
+            self.rules = diversion::installed(&mut netlink, self.nic)?;
             self.diverted = wanted;
         }
         let (own, module) = own_share(&plan.table);
@@ -106,7 +110,7 @@ impl TapFilter {
         let works = |tap: Interface| tap.up && tap.mac == Some(self.diverted.0);
         let mut netlink = Netlink::open(NetlinkFamily::Route)?;
         Ok(device_of(self.nic)?.is_some_and(works)
-            && !diversion::installed(&mut netlink, self.nic)?.is_empty()
+            && diversion::installed(&mut netlink, self.nic)? == self.rules
             && !diversion::installed(&mut netlink, self.tap)?.is_empty())
     }
 
