@@ -7,7 +7,8 @@ function Get-Instance([object] $Service) {
 
 # Logs in as the caller, and returns the first column of the rows. Returns nothing if the server
 # responds but admits no query, and throws if it does not respond.
-function Invoke-Sql([object] $Service, [string] $Query) {
+# With -AfterUpgrade, it also throws while the server runs its upgrade scripts.
+function Invoke-Sql([object] $Service, [string] $Query, [switch] $AfterUpgrade) {
     $source = "(local)\$(Get-Instance $Service)" -replace '\\MSSQLSERVER$'
     $connection = New-Object System.Data.SqlClient.SqlConnection (
         "Data Source=$source;Integrated Security=true;Connect Timeout=$AnswerLimitS;Pooling=false")
@@ -21,6 +22,7 @@ function Invoke-Sql([object] $Service, [string] $Query) {
         # These errors are responses: login refused, upgrade in progress, single-user mode, login
         # disabled, login refused by a trigger, default database unavailable.
         $cause = $_.Exception.GetBaseException()
+        if ($AfterUpgrade -and $cause.Number -eq 18401) { throw "$source is being upgraded" }
         if ($cause.Number -notin 18456, 18401, 18461, 18470, 17892, 4064) {
             throw "$source does not answer: $($cause.Message)"
         }
@@ -100,7 +102,7 @@ function Assert-Node([object] $Service) {
 function Complete-Start([object] $Service) {
     try {
         Wait-Answer $Service {
-            $names = Invoke-Sql $Service (
+            $names = Invoke-Sql $Service -AfterUpgrade -Query (
                 "SELECT name FROM sys.databases WHERE state_desc = 'RECOVERING'")
             if ($names) { throw "still recovering: $names" }
         }
