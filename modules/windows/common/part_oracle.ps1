@@ -40,6 +40,14 @@ function Assert-Database([object] $Service) {
         return Deny-Node 'Havre cannot replicate ASM: move the database into files'
     }
     foreach ($file in $files.Rows) { Assert-Replicated 'a file of the database' $file }
+    # The database stops when it cannot archive. Source: Oracle, "LOG_ARCHIVE_DEST_n". The column
+    # TARGET is not checked against a source; if the query fails, it refuses nothing.
+    $archives = Read-Column $Service destination ('v$archive_dest CROSS JOIN v$database WHERE ' +
+        "log_mode = 'ARCHIVELOG' AND status = 'VALID' AND target = 'PRIMARY' AND " +
+        "destination <> 'USE_DB_RECOVERY_FILE_DEST'")
+    foreach ($folder in $archives.Rows -notlike '\\*') {
+        Assert-Replicated 'the folder of the archived logs' $folder
+    }
     $modes = Read-Column $Service value "v`$parameter WHERE name IN ('commit_wait', 'commit_write')"
     if ($modes.Rows -match 'nowait') {
         Deny-Loss 'COMMIT_WAIT or COMMIT_WRITE is NOWAIT' 'set it to WAIT with ALTER SYSTEM'
