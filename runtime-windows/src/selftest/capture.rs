@@ -10,7 +10,7 @@ use std::{
 };
 
 use anyhow::{Result, ensure};
-use havre_runtime::system::script::windows_tool;
+use havre_runtime::{network::checksum::checksum, system::script::windows_tool};
 
 use super::{machine, report::not_tried};
 
@@ -100,9 +100,7 @@ fn is_advertisement(ip: &[u8], addr: Ipv6Addr) -> Option<bool> {
     let icmp = ip.get(40..)?.get(..usize::from(u16::from_be_bytes([high, low])))?;
     let &[136, 0, _, _, flags] = icmp.first_chunk()? else { return None };
     // The checksum also covers the addresses, the length and the protocol (RFC 4443, 2.3).
-    let covered = [&ip[8..40], &[high, low, 0, ICMP], icmp].concat();
-    let words = covered.as_chunks().0.iter().map(|word| u64::from(u16::from_be_bytes(*word)));
-    let is_intact = words.sum::<u64>().is_multiple_of(0xffff);
+    let is_intact = checksum(0, &[&ip[8..40], &[high, low, 0, ICMP], icmp]) == 0;
     Some(is_intact && flags & 0x20 != 0 && *icmp.get(8..24)? == addr.octets())
 }
 
