@@ -18,9 +18,11 @@ pub mod guest;
 mod interrupt;
 mod machine;
 pub mod modules;
+mod pair;
 mod paths;
 mod remote;
 mod site;
+mod streaming;
 mod table;
 mod work;
 
@@ -42,6 +44,7 @@ use rustix::{
 use self::{
     arguments::{BenchmarkArguments, BenchmarkPairing, BenchmarkPlan},
     site::BenchmarkDirectory,
+    streaming::ReadSource,
     table::{BenchmarkResult, BenchmarkTable},
     work::BenchmarkWork,
 };
@@ -58,6 +61,7 @@ pub fn run(program: &[OsString], state_dir: &Path, words: &[OsString]) -> Result
     match words {
         [name, rest @ ..] if name == "modules" => return modules::run(rest),
         [name, rest @ ..] if name == "copies" => return copies::run(rest),
+        [name, rest @ ..] if name == "pair" => return pair::run(rest),
         [name, directory, notes] if name == "run-guest" => {
             return guest::run(Path::new(directory), &guest::GuestNotes(notes.into()));
         }
@@ -138,12 +142,16 @@ fn measure_workload(
         BenchmarkWork::PgBench { .. } => site.start_server()?,
         // Create the file in a child process, because this process serves the mount. If this
         // process were killed while it had a file open there, it could never exit.
-        _ if work.overwrites() => {
+        _ if work.needs_file() => {
             site.within(|| run_in_worker(plan, site.directory(), work, MOMENT))?;
         }
         _ => {}
     }
     site.settle()?;
+    if let BenchmarkWork::Read(ReadSource::Cold | ReadSource::Direct) = work {
+        machine::drop_page_cache();
+    }
+    let cached_before = machine::page_cache_mb();
     let (paths, all, begun) = (site.cpu_time(), machine::busy_time(), Instant::now());
     let rate = match (&site.disk, work) {
         (Some(disk), _) => disk.measure(work, plan.time)?,
@@ -159,8 +167,11 @@ fn measure_workload(
         rate,
         paths_us: each(site.cpu_time().saturating_sub(paths)),
         machine_us: each(machine::busy_time().saturating_sub(all)),
+        cache_mb: (machine::page_cache_mb() - cached_before).max(0.0),
     };
     site.ensure_replicated()?;
+    let folder = site.directory().join(streaming::FOLDER);
+    site.within(|| Ok(folder.exists().then(|| std::fs::remove_dir_all(&folder)).transpose()?))?;
     Ok(result)
 }
 

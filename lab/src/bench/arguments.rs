@@ -32,7 +32,8 @@ use crate::machines::is_installed;
     havre bench /srv/a --only SQLite --place second\n\n\
     Other benchmarks, each with its own --help:\n  \
     havre bench copies                              initial syncs and resyncs, against rsync\n  \
-    havre bench modules                             many modules on one pair")]
+    havre bench modules                             many modules on one pair\n  \
+    havre bench pair                                failover times, and timeouts under CPU load")]
 pub(super) struct BenchmarkArguments {
     #[command(flatten)]
     pub(super) directories: BenchmarkSetting,
@@ -60,7 +61,7 @@ pub(super) struct BenchmarkArguments {
     /// are run.
     #[arg(long, conflicts_with = "beside")]
     block: bool,
-    /// Measures only this column and the native one. May be repeated.
+    /// Measures only this column, the native one and that of --other. May be repeated.
     #[arg(long)]
     place: Vec<String>,
     /// Replicates without encryption, to show what encryption costs.
@@ -111,16 +112,21 @@ impl BenchmarkSetting {
         Ok(both)
     }
 
-    /// Returns the program that `--beside` names, after checking that it is a release of Havre.
+    /// Returns the program that `--beside` names.
     pub(super) fn beside(&self) -> Result<Option<PathBuf>> {
         let Some(program) = &self.beside else { return Ok(None) };
-        let context = || format!("--beside {}", program.display());
-        let program = fs::canonicalize(program).with_context(context)?;
-        let version_output = Command::new(&program).arg("--version").stdin(Stdio::null()).output();
-        let is_havre = version_output.with_context(context)?.stdout.starts_with(b"havre ");
-        ensure!(is_havre, "{}: this program is not a release of havre", context());
-        Ok(Some(program))
+        release("--beside", program).map(Some)
     }
+}
+
+/// Returns the program that an option names, after checking that it is a release of Havre.
+pub(super) fn release(option: &str, program: &Path) -> Result<PathBuf> {
+    let context = || format!("{option} {}", program.display());
+    let program = fs::canonicalize(program).with_context(context)?;
+    let version_output = Command::new(&program).arg("--version").stdin(Stdio::null()).output();
+    let is_havre = version_output.with_context(context)?.stdout.starts_with(b"havre ");
+    ensure!(is_havre, "{}: this program is not a release of havre", context());
+    Ok(program)
 }
 
 fn existing_directory(path: &Path) -> Result<PathBuf> {
@@ -229,7 +235,10 @@ fn places(arguments: &BenchmarkArguments) -> Result<Vec<DirectoryKind>> {
     let fits =
         |name: &str, asked: &String| name == asked || name.strip_prefix("old ") == Some(asked);
     all.retain(|place| {
-        only.is_empty() || place.is_base() || only.iter().any(|asked| fits(place.name(), asked))
+        only.is_empty()
+            || place.is_base()
+            || *place == DirectoryKind::Other
+            || only.iter().any(|asked| fits(place.name(), asked))
     });
     let known = names[1..].join(", ");
     for asked in only.iter().filter(|asked| !names.contains(&asked.as_str())) {

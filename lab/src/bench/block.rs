@@ -16,7 +16,8 @@ use havre_runtime::{
 use super::{
     BenchmarkPlan,
     paths::{PORT, get_in_sync},
-    work::{BenchmarkWork, FILE_BYTES, Offsets, SEQUENTIAL_BYTES, repeat},
+    streaming::SEQUENTIAL_BYTES,
+    work::{BenchmarkWork, FILE_BYTES, Offsets, repeat},
 };
 use crate::machines::cable::Cable;
 

@@ -46,6 +46,25 @@ pub(super) fn busy_time() -> Duration {
         .saturating_sub(Duration::from_millis(idle_ticks * TICK.as_millis() as u64))
 }
 
+/// Returns the size of the machine's page cache in MB, without file systems in memory.
+pub(super) fn page_cache_mb() -> f64 {
+    let memory = fs::read_to_string("/proc/meminfo").unwrap_or_default();
+    let kib = |name: &str| -> Option<f64> {
+        let rest = memory.lines().find_map(|line| line.strip_prefix(name))?;
+        rest.split_whitespace().next()?.parse().ok()
+    };
+    (kib("Cached:").unwrap_or(0.0) - kib("Shmem:").unwrap_or(0.0)) * 1.024 / 1000.0
+}
+
+/// Drops the clean pages of all files. A file in a replicated directory may be cached twice, and
+/// only this call reaches the backing file's cache.
+pub(super) fn drop_page_cache() {
+    const SETTING: &str = "/proc/sys/vm/drop_caches";
+    if let Err(error) = fs::write(SETTING, "1") {
+        eprintln!("{SETTING}: {error}; the reads may come from the cache instead of the disk");
+    }
+}
+
 /// Returns the CPU time of this process, without that of its children.
 pub(super) fn own_time() -> Duration {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);

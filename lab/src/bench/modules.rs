@@ -9,7 +9,7 @@ use std::{
     collections::BTreeMap,
     ffi::OsString,
     fmt, fs,
-    path::Path,
+    path::{Path, PathBuf},
     process::ExitCode,
     time::{Duration, Instant},
 };
@@ -23,6 +23,7 @@ use havre_core::{
 use havre_runtime::{out, outln};
 
 use super::{
+    arguments::release,
     guest::{self, GuestFigures, GuestImage, GuestNotes},
     machine::{self, cpu_time, status_of},
     parse,
@@ -50,7 +51,7 @@ struct ModulesArguments {
     #[arg(long, default_value_t = 20)]
     idle: u64,
     /// A node counts as dead if it sends no heartbeat for this many milliseconds.
-    #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u64).range(500..))]
+    #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u64).range(100..))]
     timeout: u64,
     /// Makes every module a mirror with a raw image of this size. During --idle and the takeover, a
     /// process writes to the image with direct I/O and flushes it, as a virtual machine does.
@@ -60,6 +61,9 @@ struct ModulesArguments {
     /// Default: the whole image.
     #[arg(long, value_name = "MIB", requires = "images")]
     filled: Option<u32>,
+    /// Measures the daemons of another release of havre.
+    #[arg(long)]
+    program: Option<PathBuf>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -154,7 +158,10 @@ pub fn run(words: &[OsString]) -> Result<ExitCode> {
         ensure_free_space(directory.path(), plan.count, image)?;
         outln!("writing and copying images of {size_mib} MiB, {filled_mib} MiB of data in each");
     }
-    let program = std::env::current_exe().context("this program")?;
+    let program = match &arguments.program {
+        Some(program) => release("--program", program)?,
+        None => std::env::current_exe().context("this program")?,
+    };
     let measured = measure(directory.path(), &program, plan)?;
     out!("{} modules, time-out {} ms\n{measured}", plan.count, arguments.timeout);
     ensure!(measured.guests.is_none_or(|guests| guests.lost == 0), "acknowledged data were lost");
@@ -209,6 +216,10 @@ pub fn measure(directory: &Path, program: &Path, plan: ModulesPlan) -> Result<Mo
 
     guests.iter().try_for_each(GuestNotes::begin_load)?;
     let pid = cluster.daemon_pid(0).context("the daemon is not running")?;
+    if plan.image.is_none() {
+        // The last dirty regions of the initial sync are cleared only after two checkpoints.
+        std::thread::sleep(plan.idle.min(Duration::from_secs(25)));
+    }
     let (before, idle_since) = (cpu_time(pid)?, Instant::now());
     std::thread::sleep(plan.idle);
     let used = cpu_time(pid)?.saturating_sub(before).as_secs_f64();
@@ -263,14 +274,23 @@ fn build(
     };
     let lab = directory.join("lab");
     fs::create_dir(&lab).with_context(|| lab.display().to_string())?;
-    let mut cluster = Cluster::build(&lab, program, spec)?;
+    // Each node gets its own file system, because a daemon examines the changes that other
+    // processes make on the file system of its directories. Images need more space than that.
+    let state_on = image.is_none().then(|| directory.join(DATA));
+    let mut cluster = Cluster::prepare(&lab, program, spec, state_on)?;
+    cluster.install().context("cannot install the cluster and its modules")?;
     for number in 0..2 {
         for module in modules {
-            let own = cluster.lab().machine(number).disk(0).join(&module.name);
-            fs::create_dir_all(&own).with_context(|| own.display().to_string())?;
-            if let (0, Some(image)) = (number, image) {
-                image.create(&own).with_context(|| own.display().to_string())?;
-            }
+            let own = directory.join(DATA).join(&module.name);
+            let create = || {
+                fs::create_dir_all(&own)?;
+                image.filter(|_| number == 0).map_or(Ok(()), |image| image.create(&own))
+            };
+            cluster
+                .lab()
+                .machine(number)
+                .enter(create)
+                .with_context(|| own.display().to_string())?;
         }
         cluster.start(number)?;
     }

@@ -13,6 +13,8 @@ pub(super) struct BenchmarkResult {
     /// counts the whole machine.
     pub(super) paths_us: f64,
     pub(super) machine_us: f64,
+    /// How much the machine's page cache has grown, in MB.
+    pub(super) cache_mb: f64,
 }
 
 pub(super) struct BenchmarkTable {
@@ -45,17 +47,17 @@ impl BenchmarkTable {
         self.memory_kib[column] = self.memory_kib[column].max(kib);
     }
 
-    fn times(
+    fn section(
         &self,
         f: &mut fmt::Formatter<'_>,
-        scope: &str,
-        time: fn(&BenchmarkResult) -> f64,
+        heading: &str,
+        figure: fn(&BenchmarkResult) -> f64,
     ) -> fmt::Result {
-        writeln!(f, "CPU time of {scope}, us per operation")?;
+        writeln!(f, "{heading}")?;
         for (work, cells) in &self.rows {
             write!(f, "{:36}", work.name())?;
             for rounds in cells {
-                write!(f, "{:>11.1}", median(rounds.iter().map(time)))?;
+                write!(f, "{:>11.1}", median(rounds.iter().map(figure)))?;
             }
             writeln!(f)?;
         }
@@ -84,8 +86,11 @@ impl fmt::Display for BenchmarkTable {
             }
             writeln!(f)?;
         }
-        self.times(f, "source and target", |result| result.paths_us)?;
-        self.times(f, "the whole machine", |result| result.machine_us)?;
+        self.section(f, "CPU time of source and target, us per operation", |result| {
+            result.paths_us
+        })?;
+        self.section(f, "CPU time of the whole machine, us per operation", |it| it.machine_us)?;
+        self.section(f, "growth of the machine's page cache, MB", |result| result.cache_mb)?;
         write!(f, "{:36}", "most resident memory, MB")?;
         for kib in &self.memory_kib {
             write!(f, "{:>11.1}", *kib as f64 / 1000.0 * 1.024)?;

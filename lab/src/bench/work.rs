@@ -11,13 +11,13 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::aio::{self, AlignedBlock, BLOCK, WriteRhythm};
+use super::{
+    aio::{self, AlignedBlock, BLOCK, WriteRhythm},
+    streaming::{self, ReadSource},
+};
 
 /// Size of the file that is written at random.
 pub(super) const FILE_BYTES: u64 = 64 << 20;
-/// The size of the sequential workload's file. The workload repeatedly writes the whole file and
-/// syncs it.
-pub(super) const SEQUENTIAL_BYTES: u64 = 256 << 20;
 /// The size of a virtual machine's disk image. `IMAGE_DEPTH` is the number of writes in flight
 /// before each flush.
 const IMAGE_BYTES: u64 = 1 << 30;
@@ -44,6 +44,10 @@ pub(super) enum BenchmarkWork {
     GuestImage,
     /// Write a file from start to end and sync it.
     Sequential { bytes: usize },
+    /// Write `count` streams at once, like a video recorder.
+    Streams { count: usize },
+    /// Read a file from start to end.
+    Read(ReadSource),
     /// Create [`SMALL_FILES`] files of one block each.
     SmallFiles,
     /// SQLite, one row per transaction.
@@ -65,7 +69,7 @@ pub(super) enum SqliteJournal {
 
 impl BenchmarkWork {
     /// All workloads, in the order of the table.
-    pub(super) const ALL: [Self; 15] = [
+    pub(super) const ALL: [Self; 19] = [
         Self::WriteSync,
         Self::AppendSync,
         Self::Random,
@@ -75,6 +79,10 @@ impl BenchmarkWork {
         Self::GuestImage,
         Self::Sequential { bytes: 128 << 10 },
         Self::Sequential { bytes: 1 << 20 },
+        Self::Streams { count: 32 },
+        Self::Read(ReadSource::Cold),
+        Self::Read(ReadSource::Cached),
+        Self::Read(ReadSource::Direct),
         Self::SmallFiles,
         Self::Sqlite(SqliteJournal::WalFull),
         Self::Sqlite(SqliteJournal::WalNormal),
@@ -93,6 +101,10 @@ impl BenchmarkWork {
             Self::Threads { count } => format!("4 KiB random, O_DIRECT, {count} threads"),
             Self::GuestImage => "raw image, O_DIRECT, flush every 16".into(),
             Self::Sequential { bytes } => format!("sequential {} KiB", bytes >> 10),
+            Self::Streams { count } => format!("{count} recorded streams, 1024 KiB"),
+            Self::Read(ReadSource::Cold) => "read 1024 KiB, cold".into(),
+            Self::Read(ReadSource::Cached) => "read 1024 KiB, cached".into(),
+            Self::Read(ReadSource::Direct) => "read 1024 KiB, O_DIRECT".into(),
             Self::SmallFiles => "create 10 000 files of 4 KiB".into(),
             Self::Sqlite(SqliteJournal::WalFull) => "SQLite, WAL, synchronous=full".into(),
             Self::Sqlite(SqliteJournal::WalNormal) => "SQLite, WAL, synchronous=normal".into(),
@@ -101,10 +113,17 @@ impl BenchmarkWork {
         }
     }
 
-    /// Returns whether the workload overwrites an existing file. Such a workload first creates and
+    /// Returns whether the workload uses an existing file. Such a workload first creates and
     /// fills the file if necessary.
-    pub(super) const fn overwrites(self) -> bool {
-        matches!(self, Self::WriteSync | Self::Random | Self::Direct { .. } | Self::Threads { .. })
+    pub(super) const fn needs_file(self) -> bool {
+        matches!(
+            self,
+            Self::WriteSync
+                | Self::Random
+                | Self::Direct { .. }
+                | Self::Threads { .. }
+                | Self::Read(_)
+        )
     }
 
     /// Runs the workload in `directory` for about `time`. Returns operations per second.
@@ -113,6 +132,10 @@ impl BenchmarkWork {
     /// Fails if a system call fails. Also fails for the database workloads, which `database.rs`
     /// measures instead.
     pub(super) fn measure(self, directory: &Path, time: Duration) -> io::Result<f64> {
+        let folder = || {
+            let folder = directory.join(streaming::FOLDER);
+            fs::create_dir_all(&folder).map(|()| folder)
+        };
         match self {
             Self::WriteSync => {
                 let (file, mut offset) = (filled(directory, 0)?, 0);
@@ -144,7 +167,9 @@ impl BenchmarkWork {
             }
             Self::Threads { count } => threads(directory, count, time),
             Self::GuestImage => guest_image(directory, time),
-            Self::Sequential { bytes } => sequential(directory, bytes, time),
+            Self::Sequential { bytes } => streaming::sequential(&folder()?, bytes, time),
+            Self::Streams { count } => streaming::record(&folder()?, count, time),
+            Self::Read(source) => streaming::read(&folder()?, source, time),
             Self::SmallFiles => small_files(directory),
             Self::Sqlite(_) | Self::PgBench { .. } => Err(io::ErrorKind::Unsupported.into()),
         }
@@ -169,13 +194,13 @@ impl Offsets {
     }
 }
 
-/// Repeats an operation for `time`; returns operations per second.
+/// Repeats an operation for `time`, and at least once; returns operations per second.
 pub(super) fn repeat(
     time: Duration,
     mut operation: impl FnMut() -> io::Result<()>,
 ) -> io::Result<f64> {
     let (begun, mut count) = (Instant::now(), 0u64);
-    while begun.elapsed() < time {
+    while count == 0 || begun.elapsed() < time {
         operation()?;
         count += 1;
     }
@@ -227,21 +252,6 @@ fn guest_image(directory: &Path, time: Duration) -> io::Result<f64> {
     let file = OpenOptions::new().write(true).custom_flags(direct()).open(path)?;
     let mut offsets = Offsets::within(IMAGE_BYTES, 5);
     aio::write(&file, IMAGE_DEPTH, WriteRhythm::FlushedBursts, time, || offsets.next())
-}
-
-fn sequential(directory: &Path, bytes: usize, time: Duration) -> io::Result<f64> {
-    let file = File::create(directory.join("sequential"))?;
-    let block = vec![3u8; bytes];
-    let (begun, mut count) = (Instant::now(), 0u64);
-    while begun.elapsed() < time {
-        for offset in (0..SEQUENTIAL_BYTES).step_by(bytes) {
-            file.write_all_at(&block, offset)?;
-            count += 1;
-        }
-        // Data that is only in a cache does not count as written.
-        file.sync_all()?;
-    }
-    Ok(count as f64 / begun.elapsed().as_secs_f64())
 }
 
 fn small_files(directory: &Path) -> io::Result<f64> {

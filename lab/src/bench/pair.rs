@@ -1,41 +1,45 @@
-//! Measures how long the clients of a mirror pair wait during a switchover or failover, and what an
-//! idle pair costs: `cargo bench --bench pair [-- swap|failover|hogs|idle|load] [ROUNDS]`.
+//! `havre bench pair`: measures how long the clients of a mirror wait during a switchover or
+//! failover, whether its heartbeat timeout holds under CPU load, and what an idle pair costs.
 //!
 //! The part `load` runs each workload for a few seconds in the replicated directory. It reports the
 //! resident memory of each daemon and of each descriptor store (the process that keeps the mounts
 //! open).
 //!
-//! The pair consists of real daemons and a witness in namespaces, with a heartbeat timeout of 1 s.
-//! The application is the ledger test server on a replicated directory. With `HAVRE_KEEP=1`, the
-//! directory with the daemons' traces is not deleted.
+//! The pair consists of real daemons and a witness in namespaces.
+//! The application is the ledger test server on a replicated directory.
 
 use std::{
+    ffi::OsString,
     fs, io,
     net::SocketAddr,
     os::unix::ffi::OsStrExt as _,
     path::{Path, PathBuf},
-    process::{Command, Stdio},
+    process::{Command, ExitCode, Stdio},
     time::{Duration, Instant},
 };
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
+use clap::{Parser, ValueEnum};
 use havre_core::{effect::ModuleCommand, status::State};
-use havre_lab::{
+use havre_linux::storage::descriptor_store::socket_in;
+use havre_runtime::outln;
+
+use super::{
+    arguments::{release, seconds},
+    machine::{self, cpu_time, status_of},
+    parse,
+};
+use crate::{
     demo::{PORT, spec, workload::Workload},
     machines::{
+        directory::LaboratoryDirectory,
         hogs,
-        pair::{LaboratoryPair, WITNESS},
+        pair::{LaboratoryPair, PairSpec, WITNESS},
     },
 };
-use havre_linux::storage::descriptor_store::socket_in;
 
 const LIMIT: Duration = Duration::from_secs(60);
-/// The duration of the parts `idle` and `hogs`. The part `idle` measures the CPU time of an idle
-/// pair, and `hogs` watches for false failovers while all CPUs are busy.
-const WATCHED: Duration = Duration::from_secs(60);
 const HOGS: usize = 16;
-/// Clock ticks per second in `/proc/PID/stat`.
-const TICKS: f64 = 100.0;
 
 /// The workloads of `havre bench`. Each fills different buffers of the daemon.
 const LOADS: [&str; 5] = [
@@ -46,56 +50,84 @@ const LOADS: [&str; 5] = [
     "create 10 000 files of 4 KiB",
 ];
 
+/// Measures a mirror with a witness, on real daemons in private network namespaces.
+#[derive(Debug, Parser)]
+#[command(name = "havre bench pair", max_term_width = 100)]
+#[command(after_help = "As root. Example:\n  \
+    havre bench pair failover hogs --timeout 250 --seconds 600")]
+struct PairArguments {
+    /// What to measure. Default: everything.
+    parts: Vec<PairPart>,
+    /// The number of switchovers and of failovers.
+    #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..))]
+    rounds: u32,
+    /// The heartbeat timeout in milliseconds. Heartbeats are sent ten times as often.
+    #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u64).range(100..=30_000))]
+    timeout: u64,
+    /// How long the parts `idle` and `hogs` take.
+    #[arg(long, default_value = "60", value_parser = seconds)]
+    seconds: Duration,
+    /// Measures the daemons of another release of havre.
+    #[arg(long)]
+    program: Option<PathBuf>,
+    /// Keeps the directory with the daemons' traces.
+    #[arg(long)]
+    keep: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum PairPart {
+    /// The service gap of a switchover
+    Swap,
+    /// The service gap of a failover
+    Failover,
+    /// The CPU time and memory of idle daemons
+    Idle,
+    /// The memory of the daemons while the application writes
+    Load,
+    /// Whether 16 busy threads cause a false failover
+    Hogs,
+}
+
 struct Bench {
     pair: LaboratoryPair,
     address: SocketAddr,
     program: PathBuf,
     /// The replicated directory.
     data: PathBuf,
-    _directory: tempfile::TempDir,
 }
 
-fn main() -> Result<()> {
-    let arguments: Vec<String> =
-        std::env::args().skip(1).filter(|argument| argument != "--bench").collect();
-    let rounds = arguments.iter().find_map(|argument| argument.parse().ok()).unwrap_or(10);
-    let wanted = |part: &str| {
-        let named = ["swap", "failover", "hogs", "idle", "load"];
-        arguments.iter().any(|w| w == part)
-            || !arguments.iter().any(|w| named.contains(&w.as_str()))
+/// Runs the benchmark. Fails if the busy threads have caused a change of state.
+pub(super) fn run(words: &[OsString]) -> Result<ExitCode> {
+    let arguments: PairArguments = match parse("havre bench pair", words) {
+        Ok(arguments) => arguments,
+        Err(code) => return Ok(code),
     };
-    if !rustix::process::geteuid().is_root() {
-        println!("skipped: needs root");
-        return Ok(());
-    }
-    let mut directory = tempfile::tempdir()?;
-    if std::env::var_os("HAVRE_KEEP").is_some() {
-        directory.disable_cleanup(true);
-        println!("traces: {}", directory.path().display());
-    }
-    let program = PathBuf::from(env!("CARGO_BIN_EXE_havre"));
-    let spec = spec(directory.path(), &program)?;
+    ensure!(rustix::process::geteuid().is_root(), "the measurement needs root: run it with sudo");
+    let directory = LaboratoryDirectory::create("pair", arguments.keep)?;
+    let program = match &arguments.program {
+        Some(program) => release("--program", program)?,
+        None => std::env::current_exe().context("this program")?,
+    };
+    let timeout = Duration::from_millis(arguments.timeout);
+    let spec = PairSpec { timeout, pulse: timeout / 10, ..spec(directory.path(), &program)? };
     let data = spec.replicated.clone().context("the demonstration replicates a directory")?;
+    outln!("{}\ntimeout {} ms", machine::description(), arguments.timeout);
     let mut pair = LaboratoryPair::build(directory.path(), &program, spec)?;
     pair.start_all()?;
     let address = (pair.virtual_address(), PORT).into();
-    let mut bench = Bench { pair, address, program, data, _directory: directory };
-    if wanted("swap") {
-        bench.swap(rounds)?;
+    let mut bench = Bench { pair, address, program, data };
+    let is_wanted = |part: &&PairPart| arguments.parts.is_empty() || arguments.parts.contains(part);
+    for part in PairPart::value_variants().iter().filter(is_wanted) {
+        match part {
+            PairPart::Swap => bench.swap(arguments.rounds),
+            PairPart::Failover => bench.failover(arguments.rounds),
+            PairPart::Idle => bench.idle(arguments.seconds),
+            PairPart::Load => bench.load(),
+            PairPart::Hogs => bench.hogs(arguments.seconds),
+        }?;
     }
-    if wanted("failover") {
-        bench.failover(rounds)?;
-    }
-    if wanted("idle") {
-        bench.idle()?;
-    }
-    if wanted("load") {
-        bench.load()?;
-    }
-    if wanted("hogs") {
-        bench.hogs()?;
-    }
-    Ok(())
+    Ok(ExitCode::SUCCESS)
 }
 
 impl Bench {
@@ -125,7 +157,7 @@ impl Bench {
     }
 
     /// Measures the service gap of planned switchovers.
-    fn swap(&self, rounds: usize) -> Result<()> {
+    fn swap(&self, rounds: u32) -> Result<()> {
         let mut gaps = Vec::new();
         for _ in 0..rounds {
             let primary = self.wait_until_in_sync()?;
@@ -144,7 +176,7 @@ impl Bench {
 
     /// Measures the service gap of failovers. Each round kills all processes on the primary and
     /// cuts its cable.
-    fn failover(&mut self, rounds: usize) -> Result<()> {
+    fn failover(&mut self, rounds: u32) -> Result<()> {
         let mut gaps = Vec::new();
         for _ in 0..rounds {
             let primary = self.wait_until_in_sync()?;
@@ -164,22 +196,22 @@ impl Bench {
     }
 
     /// Measures the CPU time and memory of each daemon while no client writes.
-    fn idle(&self) -> Result<()> {
+    fn idle(&self, time: Duration) -> Result<()> {
         self.wait_until_in_sync()?;
         // The dirty regions of the last writes are cleared only after two checkpoints, so wait that
         // long.
         std::thread::sleep(Duration::from_secs(25));
         let names = ["node1", "node2", "witness"];
         let pids = [0, 1, WITNESS].map(|node| self.pair.cluster.daemon_pid(node));
-        let before = pids.map(|pid| pid.and_then(cpu));
+        let before = pids.map(|pid| cpu_time(pid?).ok());
         let begun = Instant::now();
-        std::thread::sleep(WATCHED);
+        std::thread::sleep(time);
         for (index, name) in names.into_iter().enumerate() {
             let pid = pids[index].with_context(|| format!("{name} does not run"))?;
-            let used = cpu(pid).context("it runs")? - before[index].context("it ran")?;
-            println!(
+            let used = cpu_time(pid)? - before[index].context("it ran")?;
+            outln!(
                 "idle {name}: {:.2} % of a CPU, {:.1} MB resident",
-                used * 100.0 / begun.elapsed().as_secs_f64(),
+                used.as_secs_f64() * 100.0 / begun.elapsed().as_secs_f64(),
                 resident(pid, "VmRSS:")?,
             );
         }
@@ -215,47 +247,39 @@ impl Bench {
                 bail!("{work}: {}", done.status);
             }
             let rate = String::from_utf8_lossy(&done.stdout).trim().parse::<f64>()?;
-            println!(
+            outln!(
                 "load: {work}, {rate:.0} per second; resident memory now and at its peak, in MB:"
             );
             for (role, pid) in &processes {
                 let [now, most] = [resident(*pid, "VmRSS:")?, resident(*pid, "VmHWM:")?];
-                println!("  {role:28} {now:6.1} {most:6.1}");
+                outln!("  {role:28} {now:6.1} {most:6.1}");
             }
         }
         Ok(())
     }
 
     /// Checks whether fully loaded CPUs cause a failover.
-    fn hogs(&self) -> Result<()> {
+    fn hogs(&self, time: Duration) -> Result<()> {
         let primary = self.wait_until_in_sync()?;
         let transitions = || [0, 1].map(|node| self.pair.status(node).map(|s| s.since));
         let before = transitions();
         let (begun, seen) = hogs::beside(HOGS, || -> Result<_> {
             let workload = self.workload()?;
             let begun = Instant::now();
-            std::thread::sleep(WATCHED);
+            std::thread::sleep(time);
             Ok((begun, workload.stop()))
         })?;
         let same = transitions() == before && self.pair.primary() == Some(primary);
-        println!(
+        outln!(
             "{HOGS} busy threads for {} s: {}; longest wait of a client {} ms, {} records",
-            WATCHED.as_secs(),
+            time.as_secs(),
             if same { "no transition" } else { "TRANSITIONS" },
             seen.longest_gap(begun).as_millis(),
             seen.acknowledged.len(),
         );
+        ensure!(same, "the timeout is too short for this machine: --keep preserves the traces");
         Ok(())
     }
-}
-
-/// Returns the CPU time that a process has used so far, in seconds.
-fn cpu(pid: u32) -> Option<f64> {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    let (_, rest) = stat.rsplit_once(')')?;
-    let fields: Vec<&str> = rest.split_whitespace().collect();
-    let ticks = |index: usize| fields.get(index).and_then(|field| field.parse::<f64>().ok());
-    Some((ticks(11)? + ticks(12)?) / TICKS)
 }
 
 /// Returns the PID of a node's descriptor store, or `None` if the node has none.
@@ -277,11 +301,8 @@ fn descriptor_store_of(state_dir: &Path) -> io::Result<Option<u32>> {
 }
 
 /// Returns a memory field of `/proc/PID/status`, in MB.
-fn resident(pid: u32, field: &str) -> io::Result<f64> {
-    let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
-    let line = status.lines().find_map(|line| line.strip_prefix(field));
-    let kib = line.and_then(|rest| rest.trim().split(' ').next()?.parse::<f64>().ok());
-    Ok(kib.unwrap_or(0.0) * 1.024 / 1_000.0)
+fn resident(pid: u32, field: &str) -> Result<f64> {
+    Ok(status_of(pid, field)? as f64 * 1.024 / 1_000.0)
 }
 
 fn print(what: &str, gaps: &[Duration]) {
@@ -290,8 +311,5 @@ fn print(what: &str, gaps: &[Duration]) {
     let (least, most) = (gaps.first().copied(), gaps.last().copied());
     let median = gaps.get(gaps.len() / 2).copied();
     let [least, median, most] = [least, median, most].map(Option::unwrap_or_default);
-    println!(
-        "{what}: {least} / {median} / {most} ms (minimum / median / maximum of {})",
-        gaps.len()
-    );
+    outln!("{what}: {least} / {median} / {most} ms (minimum / median / maximum of {})", gaps.len());
 }
