@@ -176,7 +176,7 @@ impl StorageMonitor {
                 let max_age = if fresh { Duration::ZERO } else { limits.period / 2 };
                 let op = send(StorageProbe { target: watched.target, max_age });
                 watched.pending = Some(PendingProbe { op, sent: now, round: self.round });
-                watched.next_at = now + limits.period;
+                watched.next_at = now.next_multiple_of(limits.period);
             }
         }
     }

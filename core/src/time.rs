@@ -57,6 +57,13 @@ impl Instant {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }
 
+    /// Returns the next later instant that is a multiple of `period`. Timers that use such instants
+    /// expire together, so they wake the node only once.
+    pub fn next_multiple_of(self, period: Duration) -> Self {
+        let period = nanos(period).max(1);
+        Self((self.0 - self.0 % period).saturating_add(period))
+    }
+
     /// Returns the instant `span` before this one, saturating at boot time.
     pub fn before(self, span: Duration) -> Self {
         Self(self.0.saturating_sub(nanos(span)))

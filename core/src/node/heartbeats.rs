@@ -143,7 +143,7 @@ pub(super) fn pulses_of(config: &NodeConfig, farms: bool) -> BTreeMap<LinkId, Du
     let kind = setups.filter(|setup| (setup.config.service.mode != ServiceMode::Mirror) == farms);
     for (name, timing) in kind.flat_map(|setup| setup.config.networks()) {
         if let Some(link) = config.cluster.lan_named(name) {
-            let pulse = timing.pulse;
+            let pulse = if farms { timing.pulse } else { timing.mirror_pulse() };
             pulses.entry(link).and_modify(|p| *p = pulse.min(*p)).or_insert(pulse);
         }
     }

@@ -15,8 +15,8 @@ use crate::{
     ids::NodeId,
 };
 
-/// A timeout of fewer heartbeat intervals than this causes a warning, because one lost datagram
-/// could then look like a dead peer.
+/// A timeout of fewer heartbeat intervals than this causes a warning, because `pulse` is then far
+/// from the interval that the nodes use.
 const PULSES_MIN: u32 = 3;
 
 pub(super) fn build(
@@ -81,12 +81,12 @@ fn members(heart: ElementReader<'_>, cluster: &ClusterConfig) -> Vec<NodeId> {
 fn check_timing(view: ElementReader<'_>, timing: LinkTiming, report: &mut DiagnosticReport<'_>) {
     if timing.timeout < timing.pulse * PULSES_MIN {
         let message = format!(
-            "timeout {} is less than {PULSES_MIN} x pulse {}: one lost datagram causes a failover",
+            "timeout {} is less than {PULSES_MIN} x pulse {}, so heartbeats are sent every {} instead",
             DurationText(timing.timeout),
-            DurationText(timing.pulse)
+            DurationText(timing.pulse),
+            DurationText(timing.mirror_pulse())
         );
-        let remedy =
-            format!("write timeout=\"{}\" or more", DurationText(timing.pulse * PULSES_MIN));
+        let remedy = format!("write pulse=\"{}\" or less", (timing.timeout / 4).as_millis());
         report.warning(view.at_attribute("timeout"), message, remedy);
     }
 }

@@ -129,13 +129,19 @@ static HEART: E = E::new("heart", "Configures the heartbeats between the two nod
     .attributes(&[
         A::optional("port", ValueKind::Port, "", "UDP port of this module's heartbeats.")
             .support(SettingSupport::Unneeded("all modules share the port of <lans>")),
-        A::default("pulse", ms(10, MINUTE), "700", "Time between two heartbeats."),
+        A::default(
+            "pulse",
+            ms(10, MINUTE),
+            "700",
+            "Time between two heartbeats. Havre shortens it to a quarter of `timeout`, or to 3 s, \
+             if it is longer.",
+        ),
         A::default(
             "timeout",
             ms(100, TEN_MINUTES),
             "30000",
-            "If no heartbeat arrives on a network for this long, the network counts as lost. Use \
-             at least 3 x `pulse`. If there is a witness, the module must be stopped to change \
+            "If no heartbeat arrives on a network for this long, the network counts as lost. \
+             If there is a witness, the module must be stopped to change \
              this value.",
         ),
         A::default("permanent_arp", ValueKind::OnOff, "on", "Pins the peer's ARP entries.")
