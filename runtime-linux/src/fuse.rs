@@ -48,6 +48,7 @@ mod own_process;
 mod perform;
 pub(crate) mod pieces;
 mod prepare;
+mod reading;
 mod resume;
 mod room;
 mod selinux;
@@ -76,11 +77,12 @@ use self::{
     abi::{IN_HEADER_BYTES, ROOT, ReplyEncoder, RequestHeader, WRITE_IN_BYTES},
     action::{FileAction, FileRange},
     arena::InodeTable,
-    buffers::ReceiveBuffers,
+    buffers::{ReceiveBuffers, RequestBuffer},
     device::{FuseDevice, Received},
     notices::{Notice, NoticeSender},
     order::UnappliedOperations,
     perform::ActionOutcome,
+    reading::ReplyPipe,
     room::SpaceWatch,
     serve::WRITE_BYTES_MAX,
     syncfs::PendingSyncs,
@@ -91,8 +93,8 @@ pub use self::{
         MountedFileSystem, is_replicated, mounted_at, mounts_at, mounts_below, source, unmount,
     },
     intercept::{
-        AppliedOperation, DirectCall, FileReference, Interceptor, Operation, PassThrough,
-        UnlinkedFile,
+        AppliedOperation, BackingWrite, DirectCall, FileReference, Interceptor, Operation,
+        PassThrough, UnlinkedFile,
     },
     keeper::{DescriptorKeeper, NoKeeper},
     kept_back::CacheCollector,
@@ -149,6 +151,7 @@ pub struct ServedFiles {
     /// The bytes of the last read. The first `data_len` of them form the reply.
     data: Vec<u8>,
     data_len: Option<usize>,
+    reply_pipe: Option<ReplyPipe>,
     buffers: ReceiveBuffers,
     warnings: Vec<String>,
     /// Whether the session handles OPEN requests. This is required for parallel direct writes.
@@ -170,7 +173,7 @@ pub struct FuseSession {
     files: ServedFiles,
     syncs: PendingSyncs,
     /// Requests that must wait until an earlier operation has been applied.
-    deferred: VecDeque<Vec<u8>>,
+    deferred: VecDeque<RequestBuffer>,
     ended: bool,
 }
 
@@ -191,6 +194,7 @@ impl FuseSession {
             InodeTree::new(options.root, beneath, InodeTable::create()?, options.descriptors_max)?;
         let device = FuseDevice::open()?;
         let warnings = device.mount(directory, WRITE_BYTES_MAX, &source(options.owner))?;
+        device::widen_read_ahead(directory);
         let mut session = Self::assemble(directory, device, tree, options);
         session.files.warnings.extend(warnings);
         Ok(session)
@@ -220,6 +224,7 @@ impl FuseSession {
             out: Vec::new(),
             data: Vec::new(),
             data_len: None,
+            reply_pipe: None,
             buffers: ReceiveBuffers::default(),
             warnings: Vec::new(),
             serves_opens: options.direct == DirectWrites::Parallel,
@@ -260,6 +265,11 @@ impl FuseSession {
     /// Returns whether the mount is gone.
     pub const fn has_ended(&self) -> bool {
         self.ended
+    }
+
+    /// Returns whether [`turn`](Self::turn) would read a waiting request.
+    pub const fn takes_requests(&self) -> bool {
+        !self.ended && !self.files.buffers.are_used_up()
     }
 
     /// Returns duplicates of the session's descriptors, for the descriptor store.
@@ -334,7 +344,7 @@ impl FuseSession {
         handled
     }
 
-    fn handle(&mut self, len: usize, buffer: Vec<u8>, interceptor: &mut impl Interceptor) {
+    fn handle(&mut self, len: usize, buffer: RequestBuffer, interceptor: &mut impl Interceptor) {
         let header = match RequestHeader::parse(&buffer) {
             Ok(header) if header.len as usize == len && len >= IN_HEADER_BYTES => header,
             _ => {
@@ -378,7 +388,7 @@ impl FuseSession {
     fn change(
         &mut self,
         header: RequestHeader,
-        buffer: Vec<u8>,
+        buffer: RequestBuffer,
         interceptor: &mut impl Interceptor,
     ) {
         // `fsync` must make the modification time durable too, whereas `fdatasync` need not.
@@ -409,9 +419,6 @@ impl ServedFiles {
     /// returns `None`, the interceptor must call `apply`.
     pub fn raw(&mut self, operation: &Operation) -> Option<DirectCall> {
         match operation.action {
-            FileAction::Write { node, offset, .. } => {
-                Some(DirectCall::Write(self.tree.handle(node).ok()?, offset))
-            }
             FileAction::Sync { node: Some(node), data_only } => {
                 let handle: Arc<OwnedFd> = self.tree.handle(node).ok()?;
                 Some(if data_only {
@@ -424,8 +431,8 @@ impl ServedFiles {
         }
     }
 
-    /// Completes an operation with the result of the system call that [`raw`](Self::raw) returned.
-    /// The result is the number of bytes written, or 0 for a sync.
+    /// Completes an operation with the result of a call that the interceptor has made itself. The
+    /// result is the number of bytes written, or 0 for a sync.
     pub fn applied(
         &mut self,
         mut operation: Operation,

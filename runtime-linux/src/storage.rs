@@ -8,6 +8,7 @@
 //! - [`volume`]: the data path that replicates a module's directories to the other node.
 
 pub mod descriptor_store;
+pub(crate) mod huge_pages;
 pub mod image;
 pub(crate) mod leases;
 mod origin;

@@ -6,11 +6,12 @@
 //!
 //! - If a file is created in a directory whose list of entries is already dirty, the file's first
 //!   region needs no item of its own.
+//! - A stream of long writes marks several regions at once.
 //! - Attributes need no item of their own if another dirty item covers them.
 //! - If a file has no name, an operation on it needs no item, because it changes nothing that could
 //!   differ.
 
-use std::{collections::HashMap, iter::successors};
+use std::{collections::HashMap, iter::successors, ops::Range};
 
 use havre_core::{
     mutant::{self, Mutant},
@@ -36,6 +37,8 @@ const MADE_MAX: usize = 65_536;
 /// The maximum number of regions that one operation marks individually. A larger operation marks
 /// the whole file.
 const REGIONS_FEW: u64 = 3;
+/// The number of regions that a stream marks in advance. The write itself may span two more.
+const REGIONS_AHEAD: u64 = DIRTY_REGIONS_PER_CHANGE_MAX as u64 - 2;
 
 /// Builds a dirty item for an entry. It is used when the `Entries` item of the entry's directory
 /// does not cover the whole entry.
@@ -172,6 +175,7 @@ impl DirtySelection {
             items.push(DirtyItem::File { file: place });
             return;
         }
+        let last = last + context.regions_ahead(&place, &range);
         for index in first..=last {
             let index = u32::try_from(index).unwrap_or(u32::MAX);
             let made_in = self.made.get(&global(context.root, file.id)).filter(|_| index == 0);
@@ -189,6 +193,26 @@ impl DirtySelection {
 impl SelectionContext<'_> {
     const fn everything(&self) -> DirtyItem {
         DirtyItem::Tree { directory: Location { root: self.root, path: Vec::new() } }
+    }
+
+    /// Returns how many regions behind `range` are marked in advance. That is done when a long
+    /// write continues from a dirty region into a clean one, because it is probably part of a
+    /// stream. Each append to the log makes the disk flush its cache, which stalls the stream.
+    fn regions_ahead(&self, file: &Location, range: &Range<u64>) -> u64 {
+        let geometry = self.places.geometry();
+        let last = range.end.saturating_sub(1) / geometry.region_bytes;
+        let is_known = |index: u64| {
+            u32::try_from(index).is_ok_and(|index| {
+                self.table.knows(&DirtyItem::Region { file: file.clone(), index })
+            })
+        };
+        let is_stream = range.end.saturating_sub(range.start) >= 2 * geometry.block_bytes
+            && (1..u64::from(u32::MAX) - REGIONS_AHEAD).contains(&last)
+            && (last.saturating_mul(geometry.region_bytes).checked_sub(range.start))
+                .is_some_and(|before| before < geometry.region_bytes)
+            && is_known(last - 1)
+            && !is_known(last);
+        if is_stream { REGIONS_AHEAD } else { 0 }
     }
 
     /// Returns the number of hard links of a file.

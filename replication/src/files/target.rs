@@ -136,6 +136,17 @@ impl FileTarget {
         }
     }
 
+    /// If an element only writes to a bound file, returns the file and the offset. The caller may
+    /// then write the payload itself, instead of calling [`carry_out`](Self::carry_out).
+    pub fn plain_write(&mut self, element: &StreamElement) -> Option<(Handle, u64)> {
+        let StreamElement::Change { change: bytes, .. } = element else { return None };
+        let (change, used) = ReplicatedChange::decode(bytes).ok()?;
+        let ReplicatedChange::Write { id, offset, .. } = change else { return None };
+        let file = self.applier.file(id).ok().flatten().filter(|_| used == bytes.len())?;
+        self.unflushed.note(&change);
+        Some((file, offset))
+    }
+
     fn apply(&mut self, mut bytes: &[u8], payload: &[u8]) -> Result<(), ElementFailure> {
         while !bytes.is_empty() {
             let (change, used) = ReplicatedChange::decode(bytes).map_err(|it| it.to_string())?;

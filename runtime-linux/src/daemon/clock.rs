@@ -27,6 +27,13 @@ pub fn now() -> Instant {
     Instant::from_nanos(seconds * 1_000_000_000 + nanos)
 }
 
+/// Returns the time until the next multiple of `period`. Threads that sleep this long wake together,
+/// which costs less CPU time than waking one by one.
+pub fn until_next(period: std::time::Duration) -> std::time::Duration {
+    let now = now();
+    now.next_multiple_of(period).since(now)
+}
+
 /// Wakes a task at a given time of this clock. Other timers stop while the machine is suspended.
 #[derive(Debug)]
 pub struct BootTimer {

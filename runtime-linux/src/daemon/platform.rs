@@ -76,6 +76,7 @@ impl Platform for LinuxPlatform {
     async fn os(&self, context: DaemonContext) -> Result<Rc<Self::Os>> {
         features::trace_missing();
         priority::serve_file_systems();
+        priority::keep_program_in_memory();
         info!(priority = ?priority::raise_thread(), "scheduling priority of the event loop");
         info!(limit = open_files::raise(), "open files");
         let program = std::env::current_exe().context("cannot find the path of this program")?;

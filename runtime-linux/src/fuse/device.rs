@@ -36,6 +36,8 @@ const KIND: &str = "fuseblk.havre";
 const PLAIN_KIND: &str = "fuse.havre";
 /// The maximum number of symbolic links to follow. The kernel has the same limit.
 const LINKS_MAX: u32 = 40;
+/// How far the kernel reads ahead of an application that reads a file sequentially.
+pub(super) const READ_AHEAD_BYTES: u32 = 1 << 20;
 /// Where the kernel shows its FUSE connections.
 const CONTROL: &str = "/sys/fs/fuse/connections";
 
@@ -206,11 +208,7 @@ impl FuseDevice {
     }
 
     fn send(&self, code: i32, unique: u64, body: &[u8]) -> Result<(), Errno> {
-        let len = u32::try_from(OUT_HEADER_BYTES + body.len()).map_err(|_| Errno::INVAL)?;
-        let mut header = [0; OUT_HEADER_BYTES];
-        header[..4].copy_from_slice(&len.to_ne_bytes());
-        header[4..8].copy_from_slice(&code.to_ne_bytes());
-        header[8..].copy_from_slice(&unique.to_ne_bytes());
+        let header = reply_header(code, unique, body.len())?;
         loop {
             match rustix::io::writev(&self.fd, &[IoSlice::new(&header), IoSlice::new(body)]) {
                 Ok(_) => return Ok(()),
@@ -218,6 +216,35 @@ impl FuseDevice {
                 Err(error) => return Err(error),
             }
         }
+    }
+}
+
+/// Returns the header of a reply or a notification whose body has `len` bytes.
+pub(super) fn reply_header(
+    code: i32,
+    unique: u64,
+    len: usize,
+) -> Result<[u8; OUT_HEADER_BYTES], Errno> {
+    let len = u32::try_from(OUT_HEADER_BYTES + len).map_err(|_| Errno::INVAL)?;
+    let mut header = [0; OUT_HEADER_BYTES];
+    header[..4].copy_from_slice(&len.to_ne_bytes());
+    header[4..8].copy_from_slice(&code.to_ne_bytes());
+    header[8..].copy_from_slice(&unique.to_ne_bytes());
+    Ok(header)
+}
+
+/// Lets the kernel read [`READ_AHEAD_BYTES`] ahead on a new mount. FUSE itself can only lower the
+/// default of 128 KiB. Source: Linux `fs/fuse/inode.c` (`fuse_bdi_init`, `process_init_reply`).
+pub(super) fn widen_read_ahead(directory: &Path) {
+    let Ok(Some(MountedFileSystem { kind, connection, .. })) = mounted_at(directory) else {
+        return;
+    };
+    let (major, minor) = (connection >> 20, connection & 0xf_ffff);
+    let suffix = if kind == KIND { "-fuseblk" } else { "" };
+    let setting = format!("/sys/class/bdi/{major}:{minor}{suffix}/read_ahead_kb");
+    if let Err(error) = fs::write(setting, (READ_AHEAD_BYTES >> 10).to_string()) {
+        // In a container, `/sys` is usually read-only.
+        tracing::debug!(%error, "sequential reads keep the default read-ahead");
     }
 }
 

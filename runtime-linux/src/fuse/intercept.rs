@@ -27,7 +27,7 @@ use havre_replication::files::operation::{ApplicationFiles, FileOperation};
 pub use havre_replication::files::operation::{FileReference, UnlinkedFile};
 use rustix::io::Errno;
 
-use super::{ServedFiles, action::FileAction, perform::ActionOutcome};
+use super::{ServedFiles, action::FileAction, buffers::RequestBuffer, perform::ActionOutcome};
 
 /// Decides when changes are applied and when applications get their replies.
 pub trait Interceptor {
@@ -48,7 +48,7 @@ pub struct Operation {
     pub(super) last_name_of: Option<FileId>,
     pub(super) unnamed: Option<UnlinkedFile>,
     pub(super) payload: Range<usize>,
-    pub(super) buffer: Vec<u8>,
+    pub(super) buffer: RequestBuffer,
     pub(super) action: FileAction,
     pub(super) ticket: u64,
     /// How many operations had been applied when this one was prepared.
@@ -61,12 +61,19 @@ pub struct Operation {
 /// A system call that the interceptor may make itself, for instance in an io_uring.
 #[derive(Debug, Clone)]
 pub enum DirectCall {
-    /// `pwrite` of the payload at this offset.
-    Write(Arc<OwnedFd>, u64),
     /// `fdatasync`.
     SyncData(Arc<OwnedFd>),
     /// `fsync`.
     SyncAll(Arc<OwnedFd>),
+}
+
+/// The place in the backing directory to which an operation writes its payload.
+#[derive(Debug)]
+pub struct BackingWrite {
+    pub file: Arc<OwnedFd>,
+    pub offset: u64,
+    /// Whether the interceptor may write the payload itself, with `O_DIRECT`.
+    pub may_bypass_cache: bool,
 }
 
 impl ApplicationFiles for ServedFiles {
@@ -144,12 +151,12 @@ impl Operation {
     /// Call this before holding an operation for later.
     pub fn settle(&mut self, files: &mut ServedFiles) {
         const SMALL: usize = 64 << 10;
-        if self.payload.len() > SMALL || self.buffer.capacity() <= SMALL {
+        if self.payload.len() > SMALL || self.buffer.len() <= SMALL {
             return;
         }
-        let small = self.payload().to_vec();
+        let small = bytes::BytesMut::from(self.payload());
         self.payload = 0..small.len();
-        files.recycle(std::mem::replace(&mut self.buffer, small));
+        files.recycle(std::mem::replace(&mut self.buffer, small.into()));
     }
 }
 

@@ -6,11 +6,12 @@
 //! because the kernel holds the directory locks until the reply, and Havre is the only writer. So
 //! if a resent request finds its result already in place, the request has succeeded.
 
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd as _, OwnedFd};
 
 use havre_core::replication::record::{
     AccessRights, AttributeTarget, FileId, FileTime, ReplicatedChange,
 };
+use havre_runtime::volume::stream::DIRECT_BYTES_MIN;
 use rustix::{
     fs::{AtFlags, FallocateFlags, FileType, Gid, Mode, OFlags, RenameFlags, Statx, Uid},
     io::Errno,
@@ -20,13 +21,13 @@ use super::{
     ServedFiles,
     action::{AttributeChange, CreationAccess, DirectoryEntry, FileAction, FileRange},
     descriptors::open_entry,
-    intercept::Operation,
+    intercept::{BackingWrite, Operation},
     room::as_owner,
     tree::{DIRECTORY, KIND_MASK, REGULAR, SYMLINK, SharedDescriptor},
 };
 use crate::{
     fuse::pieces::write_at,
-    storage::volume::fs::{device, timestamps},
+    storage::volume::fs::{device, sync_file_system, timestamps},
 };
 
 const SET_ID_BITS: u32 = 0o6000;
@@ -151,7 +152,7 @@ impl ServedFiles {
     fn sync(&mut self, node: Option<u64>, data_only: bool) -> Result<ActionOutcome, Errno> {
         let handle = self.tree.handle(node.unwrap_or(super::abi::ROOT))?;
         match node {
-            None => rustix::fs::syncfs(&*handle)?,
+            None => sync_file_system(handle.as_fd())?,
             Some(_) if data_only => rustix::fs::fdatasync(&*handle)?,
             Some(_) => rustix::fs::fsync(&*handle)?,
         }
@@ -209,6 +210,22 @@ impl ServedFiles {
             result?;
         }
         self.written(operation, written, result)
+    }
+
+    /// If an operation is a write, returns where it writes. If the interceptor writes the payload
+    /// itself, it must then call [`applied`](Self::applied) instead of [`apply`](Self::apply).
+    pub fn write_of(&mut self, operation: &Operation) -> Option<BackingWrite> {
+        let FileAction::Write { node, offset, cached, direct, .. } = operation.action else {
+            return None;
+        };
+        let (file, len) = (self.tree.handle(node).ok()?, operation.payload.len());
+        // An application waits for any other write, and does not expect to wait for the disk.
+        let may_bypass_cache = (cached || direct)
+            && len >= DIRECT_BYTES_MIN
+            && self.tree.look_for_capability(node).is_ok()
+            && self.tree.lacks_xattr(node, b"security.capability")
+            && !self.room.is_scarce(&*file, len as u64);
+        Some(BackingWrite { file, offset, may_bypass_cache })
     }
 
     /// Completes a write. `written` is the number of bytes that were written. If that is less than

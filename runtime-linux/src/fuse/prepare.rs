@@ -17,6 +17,7 @@ use super::{
         SETXATTR_ACL_KILL_SGID, WRITE_CACHE, WRITE_IN_BYTES, WRITE_KILL_SUIDGID, fattr, op,
     },
     action::{AttributeChange, CreationAccess, DirectoryEntry, FileAction, FileRange, NotedTime},
+    buffers::RequestBuffer,
     intercept::{FileReference, Operation, UnlinkedFile},
     perform::permissions,
     tree::{DIRECTORY, KIND_MASK, REGULAR},
@@ -82,8 +83,8 @@ impl ServedFiles {
     pub(super) fn prepare(
         &mut self,
         header: RequestHeader,
-        buffer: Vec<u8>,
-    ) -> Result<Operation, (Errno, Vec<u8>)> {
+        buffer: RequestBuffer,
+    ) -> Result<Operation, (Errno, RequestBuffer)> {
         match self.draft(&header, &buffer) {
             Ok(draft) => self.operation(draft, Some(&header), buffer),
             Err(error) => Err((error, buffer)),
@@ -123,7 +124,8 @@ impl ServedFiles {
             action,
             vec![ReplicatedChange::SetTimes { target, accessed: None, modified }],
         );
-        let operation = self.operation(draft.on(node, None), None, Vec::new()).ok()?;
+        let operation =
+            self.operation(draft.on(node, None), None, RequestBuffer::default()).ok()?;
         self.tree.hold(node);
         Some(operation)
     }
@@ -132,8 +134,8 @@ impl ServedFiles {
         &mut self,
         draft: OperationDraft,
         header: Option<&RequestHeader>,
-        buffer: Vec<u8>,
-    ) -> Result<Operation, (Errno, Vec<u8>)> {
+        buffer: RequestBuffer,
+    ) -> Result<Operation, (Errno, RequestBuffer)> {
         let (file, range) = match draft.file {
             Some((node, range)) if self.tree.kind(node) == Ok(REGULAR) => {
                 let Ok(id) = self.tree.file(node) else { return Err((Errno::STALE, buffer)) };

@@ -12,8 +12,8 @@ use rustix::{
 use super::{
     ServedFiles,
     abi::{
-        DIRECT_LOCKOWNER, FOPEN_DIRECT_IO, FOPEN_KEEP_CACHE, FOPEN_PARALLEL_DIRECT_WRITES,
-        IN_HEADER_BYTES, MAJOR, MINOR, ReplyEncoder, RequestHeader, RequestReader, init, op,
+        FOPEN_DIRECT_IO, FOPEN_KEEP_CACHE, FOPEN_PARALLEL_DIRECT_WRITES, IN_HEADER_BYTES, MAJOR,
+        MINOR, ReplyEncoder, RequestHeader, RequestReader, init, op,
     },
     attributes::{ENTRY_BYTES, put_absent, put_answer, put_entry, put_statx},
     device,
@@ -31,7 +31,7 @@ const GETFLAGS: u32 = 0x8008_6601;
 const DIRENT_BYTES: usize = 24;
 
 impl ServedFiles {
-    /// Builds the reply to a request in `self.out`. Returns `None` if the request takes no reply.
+    /// Builds the reply to a request in `self.out`. Returns `None` if no reply is left to send.
     pub(super) fn serve(
         &mut self,
         header: RequestHeader,
@@ -61,7 +61,7 @@ impl ServedFiles {
                 put_statx(&mut self.out, &self.tree.as_reported(node, about));
             }),
             op::READLINK => self.read_link(node),
-            op::READ => self.read(node, reader),
+            op::READ => self.read(node, header.unique, reader).transpose()?,
             op::READDIR => self.read_directory(node, reader, false),
             op::READDIRPLUS => self.read_directory(node, reader, true),
             op::STATFS => self.stat_file_system(),
@@ -158,31 +158,6 @@ impl ServedFiles {
         let handle = self.tree.handle(node)?;
         let target = rustix::fs::readlinkat(&*handle, "", Vec::new())?;
         self.out.extend_from_slice(target.as_bytes());
-        Ok(())
-    }
-
-    fn read(&mut self, node: u64, reader: &mut RequestReader<'_>) -> Result<(), Errno> {
-        let (_, offset, size) = (reader.u64()?, reader.u64()?, reader.u32()? as usize);
-        if reader.u32()? & DIRECT_LOCKOWNER == 0 {
-            self.tree.cached(node);
-        }
-        let handle = self.tree.handle(node)?;
-        // The buffer never shrinks, so memory is zeroed only when a read is longer than all earlier
-        // ones.
-        let data = &mut self.data;
-        if data.len() < size {
-            data.resize(size, 0);
-        }
-        let mut filled = 0;
-        while filled < size {
-            match rustix::io::pread(&*handle, &mut data[filled..size], offset + filled as u64) {
-                Ok(0) => break,
-                Ok(more) => filled += more,
-                Err(Errno::INTR) => {}
-                Err(error) => return Err(error),
-            }
-        }
-        self.data_len = Some(filled);
         Ok(())
     }
 
@@ -404,7 +379,7 @@ impl ServedFiles {
         let flags = wanted & offered;
         self.out.put32(MAJOR);
         self.out.put32(MINOR.min(minor));
-        self.out.put32(read_ahead.max(WRITE_BYTES_MAX));
+        self.out.put32(read_ahead.max(device::READ_AHEAD_BYTES));
         self.out.put32(flags as u32);
         self.out.put16(BACKGROUND_MAX);
         self.out.put16(BACKGROUND_MAX / 4 * 3);

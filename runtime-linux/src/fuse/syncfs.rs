@@ -72,7 +72,11 @@ impl FuseSession {
             self.settle_times(interceptor);
             for header in &ended.requests {
                 // The body of the request is only padding.
-                self.change(*header, vec![0; header.len as usize], interceptor);
+                self.change(
+                    *header,
+                    bytes::BytesMut::zeroed(header.len as usize).into(),
+                    interceptor,
+                );
                 handled += 1;
             }
         }

@@ -21,8 +21,27 @@ pub const ETHERTYPE_IPV6: u16 = 0x86dd;
 /// A socket that sends and receives whole frames of one type on one interface.
 #[derive(Debug)]
 pub struct PacketSocket {
-    fd: OwnedFd,
+    fd: BackgroundClosing,
     index: i32,
+}
+
+/// A descriptor that another thread closes. Closing a packet socket waits for an RCU grace period,
+/// which would add about 20 ms to a failover. Source: Linux `net/packet/af_packet.c`.
+#[derive(Debug)]
+struct BackgroundClosing(Option<OwnedFd>);
+
+impl AsFd for BackgroundClosing {
+    fn as_fd(&self) -> std::os::fd::BorrowedFd<'_> {
+        self.0.as_ref().expect("only `drop` takes it").as_fd()
+    }
+}
+
+impl Drop for BackgroundClosing {
+    fn drop(&mut self) {
+        let fd = self.0.take();
+        // If no thread can be started, this thread closes the descriptor.
+        let _ = std::thread::Builder::new().spawn(move || drop(fd));
+    }
 }
 
 impl PacketSocket {
@@ -33,7 +52,7 @@ impl PacketSocket {
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
         let fd = socket_with(AddressFamily::PACKET, SocketType::RAW, flags, None)?;
         let index = i32::try_from(index).map_err(io::Error::other)?;
-        let socket = Self { fd, index };
+        let socket = Self { fd: BackgroundClosing(Some(fd)), index };
         socket.bind(ethertype)?;
         Ok(socket)
     }
@@ -52,7 +71,7 @@ impl PacketSocket {
         // passed is its size; the descriptor is owned by `self`.
         let result = unsafe {
             libc::bind(
-                self.fd.as_raw_fd(),
+                self.fd.as_fd().as_raw_fd(),
                 (&raw const address).cast(),
                 size_of::<libc::sockaddr_ll>() as libc::socklen_t,
             )
@@ -74,7 +93,7 @@ impl PacketSocket {
         // passed is its size; the descriptor is owned by `self`.
         let result = unsafe {
             libc::setsockopt(
-                self.fd.as_raw_fd(),
+                self.fd.as_fd().as_raw_fd(),
                 libc::SOL_PACKET,
                 libc::PACKET_ADD_MEMBERSHIP,
                 (&raw const request).cast(),

@@ -1,12 +1,14 @@
 //! Protects the threads that failure detection needs, so that they keep running when CPU or memory
 //! is short. Also restores normal settings for the programs that the daemon starts.
 //!
-//! Sources: sched(7), setpriority(2), proc_pid_oom_score_adj(5), PR_SET_IO_FLUSHER(2const).
+//! Sources: sched(7), setpriority(2), mlockall(2), proc_pid_oom_score_adj(5),
+//! PR_SET_IO_FLUSHER(2const).
 
 use std::io;
 
 use rustix::{
     fs::{Mode, OFlags},
+    mm::{MlockAllFlags, mlockall},
     process::configure_io_flusher_behavior,
 };
 use tracing::debug;
@@ -67,6 +69,15 @@ fn set_nice(nice: i32) -> io::Result<()> {
 pub fn serve_file_systems() {
     if let Err(error) = configure_io_flusher_behavior(true) {
         debug!(%error, "cannot set PR_SET_IO_FLUSHER: the daemon may stall when memory is short");
+    }
+}
+
+/// Keeps the pages of this program in memory once they have been used. When memory is short, the
+/// kernel would otherwise drop them, and a heartbeat would wait until a busy disk has read them.
+pub fn keep_program_in_memory() {
+    // Later mappings stay unlocked, so that no allocation can fail at `RLIMIT_MEMLOCK`.
+    if let Err(error) = mlockall(MlockAllFlags::CURRENT | MlockAllFlags::ONFAULT) {
+        debug!(%error, "cannot lock the program in memory: it may stall when memory is short");
     }
 }
 

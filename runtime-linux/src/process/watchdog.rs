@@ -59,6 +59,8 @@ impl WatchdogModule for LinuxFence {
     const CLOCK: fn() -> Instant = clock::now;
 
     fn raise_thread() {
+        static LOCKED: std::sync::Once = std::sync::Once::new();
+        LOCKED.call_once(priority::keep_program_in_memory);
         priority::raise_thread();
     }
 

@@ -8,6 +8,7 @@
 //! `havre_replication` decides what happens to files.
 
 mod detached;
+mod direct;
 mod elsewhere;
 mod entries;
 mod error;

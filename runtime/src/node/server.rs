@@ -321,11 +321,11 @@ impl<S: ServerSystem, V: DataPath> Os for ServerOs<S, V> {
             request
         {
             let (path, records) = (self.state_dir.join(PROBE_FILE), self.records.clone());
-            let probe = move || match (DiskProbe { module, max_age }).at(&path) {
+            let probe = move |probe: DiskProbe| match probe.at(&path) {
                 Outcome::Done => outcome(records.prove(module)),
                 failed => failed,
             };
-            return on_a_thread(probe).await;
+            return DiskProbe { module, max_age }.run(probe).await;
         }
         let Some(resources) = self.resources(module) else { return unknown(module) };
         match &resources.volume {

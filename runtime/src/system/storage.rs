@@ -14,6 +14,8 @@ use std::{
 
 use havre_core::{effect::Outcome, ids::ModuleId};
 
+mod batch;
+
 /// The name of the file that a probe writes.
 pub const PROBE_FILE: &str = "probe";
 /// A file system counts as full if it has fewer free bytes than this.
@@ -24,8 +26,8 @@ const BLOCK: [u8; 4096] = [b'\n'; 4096];
 /// probe began.
 static PASSED: Mutex<BTreeMap<u64, (ModuleId, Instant)>> = Mutex::new(BTreeMap::new());
 
-/// The storage probes of one module. A probe blocks until the disk responds, so each probe needs
-/// its own thread.
+/// The storage probes of one module. A probe blocks until the disk responds, so it must be
+/// started with [`run`](Self::run).
 #[derive(Debug, Clone, Copy)]
 pub struct DiskProbe {
     pub module: ModuleId,

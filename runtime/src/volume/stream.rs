@@ -18,6 +18,7 @@ use std::{
     time::Duration,
 };
 
+use bytes::BytesMut;
 use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
     io::Errno,
@@ -35,10 +36,13 @@ use crate::{
     volume::{bandwidth::BandwidthMeter, link::LinkRenewal},
 };
 
+mod incoming;
 mod outgoing;
 #[cfg(test)]
 mod tests;
 
+pub use incoming::DIRECT_BYTES_MIN;
+use incoming::IncomingBytes;
 pub use outgoing::OutgoingFrame;
 use outgoing::OutgoingQueue;
 
@@ -47,6 +51,8 @@ const READ_BYTES: usize = 128 << 10;
 /// [`StreamConnection::fill`] returns after this many bytes, so that the caller processes them
 /// while they are still in the CPU's second-level cache.
 const FILL_BYTES_MAX: usize = 64 << 10;
+/// The most that one call of [`StreamConnection::fill`] can add, including a buffered TLS record.
+const FILLED_BYTES_MAX: usize = FILL_BYTES_MAX + READ_BYTES + (16 << 10);
 /// The maximum amount of plaintext that is passed to TLS at a time. TLS gets more only after it has
 /// written that data to the socket.
 const TLS_CHUNK: usize = 128 << 10;
@@ -106,8 +112,7 @@ pub struct StreamConnection {
     connecting: bool,
     /// The buffer for the raw bytes of one read from the socket.
     wire: Vec<u8>,
-    input: Vec<u8>,
-    input_start: usize,
+    input: IncomingBytes,
     output: OutgoingQueue,
     meter: Arc<BandwidthMeter>,
 }
@@ -186,8 +191,7 @@ impl StreamConnection {
             session,
             connecting,
             wire: vec![0; READ_BYTES],
-            input: Vec::new(),
-            input_start: 0,
+            input: IncomingBytes::default(),
             output: OutgoingQueue::default(),
             meter,
         })
@@ -310,23 +314,20 @@ impl StreamConnection {
         if self.connecting && !self.finish_connecting()? {
             return Ok(false);
         }
-        if self.input_start > 0 {
-            self.input.drain(..self.input_start);
-            self.input_start = 0;
-        }
-        let before = self.input.len();
-        while self.input.len() - before < FILL_BYTES_MAX {
+        self.input.compact(FILLED_BYTES_MAX);
+        let before = self.input.buffer.len();
+        while self.input.buffer.len() - before < FILL_BYTES_MAX {
             let read = self.socket.read(&mut self.wire);
             let wire = &self.wire[..*read.as_ref().unwrap_or(&0)];
             self.meter.count_received(wire.len());
             match &mut self.session {
-                StreamSession::Plain => self.input.extend_from_slice(wire),
+                StreamSession::Plain => self.input.buffer.extend_from_slice(wire),
                 StreamSession::Client(tls) => {
-                    let taken = take_wire(tls, wire, &mut self.input, |_| Ok(()));
+                    let taken = take_wire(tls, wire, &mut self.input.buffer, |_| Ok(()));
                     taken.inspect_err(|_| send_alert(tls, &mut self.socket))?;
                 }
                 StreamSession::Server { tls, peer, verified } => {
-                    let taken = take_wire(tls, wire, &mut self.input, |tls| {
+                    let taken = take_wire(tls, wire, &mut self.input.buffer, |tls| {
                         if !*verified && !tls.is_handshaking() {
                             verify_peer(tls, peer)?;
                             *verified = true;
@@ -339,7 +340,7 @@ impl StreamConnection {
             match read {
                 // The stream has ended or failed. First deliver the data that arrived earlier. The
                 // next call reports the end.
-                Ok(0) | Err(_) if self.input.len() > before => break,
+                Ok(0) | Err(_) if self.input.buffer.len() > before => break,
                 Ok(0) => return Err(ErrorKind::UnexpectedEof.into()),
                 // A short read means that the socket is empty, so another read is unnecessary.
                 Ok(count) if count < READ_BYTES => break,
@@ -349,7 +350,7 @@ impl StreamConnection {
                 Err(error) => return Err(error),
             }
         }
-        Ok(self.input.len() > before)
+        Ok(self.input.buffer.len() > before)
     }
 
     /// Sends the queued data and signals the end of the stream. The caller must keep the connection
@@ -377,26 +378,33 @@ impl StreamConnection {
 
     /// Returns the received bytes that have not been consumed.
     pub fn input(&self) -> &[u8] {
-        &self.input[self.input_start..]
+        self.input.pending()
     }
 
     /// Lends the input buffer to the caller, with the range that holds [`input`](Self::input).
-    pub fn lend_input(&mut self) -> (Vec<u8>, Range<usize>) {
-        let arrived = self.input_start..self.input.len();
-        (std::mem::take(&mut self.input), arrived)
+    pub fn lend_input(&mut self) -> (BytesMut, Range<usize>) {
+        let arrived = self.input.start..self.input.buffer.len();
+        (std::mem::take(&mut self.input.buffer), arrived)
     }
 
     /// Takes back the buffer from [`lend_input`](Self::lend_input), and consumes `used` bytes of
     /// its input.
-    pub fn return_input(&mut self, input: Vec<u8>, used: usize) {
-        assert!(self.input.is_empty(), "nothing is read while the buffer is lent");
-        self.input = input;
+    pub fn return_input(&mut self, input: BytesMut, used: usize) {
+        assert!(self.input.buffer.is_empty(), "nothing is read while the buffer is lent");
+        self.input.buffer = input;
         self.consume(used);
+    }
+
+    /// Continues with another buffer, because the caller keeps the one that it borrowed. `pending`
+    /// are the bytes that the caller has not consumed.
+    pub fn replace_input(&mut self, buffer: BytesMut, pending: &[u8]) {
+        assert!(self.input.buffer.is_empty(), "nothing is read while the buffer is lent");
+        self.input = IncomingBytes::copied(pending, buffer, FILLED_BYTES_MAX);
     }
 
     /// Drops the first `count` bytes of [`input`](Self::input).
     pub fn consume(&mut self, count: usize) {
-        self.input_start = (self.input_start + count).min(self.input.len());
+        self.input.start = (self.input.start + count).min(self.input.buffer.len());
     }
 }
 
@@ -438,7 +446,7 @@ fn feed<Data>(
 fn take_wire<Data>(
     tls: &mut rustls::ConnectionCommon<Data>,
     mut wire: &[u8],
-    input: &mut Vec<u8>,
+    input: &mut BytesMut,
     mut check: impl FnMut(&rustls::ConnectionCommon<Data>) -> io::Result<()>,
 ) -> io::Result<()> {
     while !wire.is_empty() {
@@ -459,7 +467,7 @@ fn send_alert<Data>(tls: &mut rustls::ConnectionCommon<Data>, socket: &mut TcpSt
 
 /// Appends the decrypted data to `input`. It copies from the reader's buffer, because `read` would
 /// require zeroing the destination first.
-fn drain_plain(mut reader: rustls::Reader<'_>, input: &mut Vec<u8>) -> io::Result<()> {
+fn drain_plain(mut reader: rustls::Reader<'_>, input: &mut BytesMut) -> io::Result<()> {
     loop {
         match reader.fill_buf() {
             Ok([]) => return Ok(()),

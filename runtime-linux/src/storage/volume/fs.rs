@@ -8,7 +8,7 @@ use std::{
     cell::RefCell,
     io,
     ops::Range,
-    os::fd::{AsFd as _, OwnedFd},
+    os::fd::{AsFd as _, BorrowedFd, OwnedFd},
     path::Path,
     sync::Arc,
 };
@@ -55,6 +55,22 @@ pub fn root_handle(path: &Path) -> io::Result<Handle> {
 pub fn descriptor(handle: &dyn FileHandle) -> &Arc<OwnedFd> {
     let own: Option<&LinuxHandle> = (handle as &dyn Any).downcast_ref();
     &own.expect("a server has no other kind of handle").0
+}
+
+/// Makes everything on the file system of the directory `root` durable.
+///
+/// On XFS, `syncfs` flushes the disk's cache only if it has to write the journal, and an overwrite
+/// need not change the journal. Syncing any regular file always flushes the cache. Source: Linux
+/// `fs/xfs/xfs_super.c` (`xfs_fs_sync_fs`) and `fs/xfs/xfs_file.c` (`xfs_file_fsync`).
+pub fn sync_file_system(root: BorrowedFd<'_>) -> Result<(), Errno> {
+    rustix::fs::syncfs(root)?;
+    if rustix::fs::fstatfs(root)?.f_type as u32 != libc::XFS_SUPER_MAGIC as u32 {
+        return Ok(());
+    }
+    // The label exists almost always, and opening it needs no free space.
+    let label = paths::open_beneath(root, b".havre/label", OFlags::RDONLY | OFlags::NONBLOCK);
+    let flags = OFlags::RDWR | OFlags::TMPFILE | OFlags::CLOEXEC;
+    rustix::fs::fdatasync(label.or_else(|_| rustix::fs::openat(root, c".", flags, PRIVATE))?)
 }
 
 impl FileHandle for LinuxHandle {

@@ -52,7 +52,7 @@ use super::{
     ways::{self, AccessPath, FileSystemPlace},
     written_files::{FileAt, items, location, replicated_names},
 };
-use crate::process::waker::Waker;
+use crate::{daemon::clock::until_next, process::waker::Waker};
 
 /// The copies are compared only after out-of-band writes have stopped for this long.
 const QUIET: Duration = Duration::from_millis(if cfg!(test) { 500 } else { 5_000 });
@@ -217,7 +217,7 @@ impl ForeignWriterSearch {
         self.begin_watch();
         self.watch_invisible_users();
         self.inspect_at_start(role);
-        let mut scan_at = Instant::now() + SCAN_PERIOD;
+        let mut scan_at = Instant::now() + until_next(SCAN_PERIOD);
         // The first iteration detects mounts that appeared while the paths were being covered.
         let mut mounts_changed = true;
         while !self.halt.is_halted() {
@@ -243,15 +243,16 @@ impl ForeignWriterSearch {
             self.kernel.wait(Duration::ZERO);
             if Instant::now() >= scan_at {
                 self.scan_periodically();
-                scan_at = Instant::now() + SCAN_PERIOD;
+                scan_at = Instant::now() + until_next(SCAN_PERIOD);
             }
             // Collect writes after the scan, because a process may have written just before
             // exiting.
             self.report_writes();
             self.present();
             let sleep = |span| self.halt.rest(span, list.as_ref());
+            let span = until_next(PERIOD);
             mounts_changed =
-                self.names.as_ref().map_or_else(|| sleep(PERIOD), |it| it.rest(PERIOD, sleep));
+                self.names.as_ref().map_or_else(|| sleep(span), |it| it.rest(span, sleep));
         }
         self.report_writes();
         self.suspects.store(self.unresolved_suspects());
@@ -274,7 +275,7 @@ impl ForeignWriterSearch {
             self.wait_for_link_walk();
         }
         self.scan_processes();
-        self.begin_kernel_scan(ways::namespaces());
+        self.begin_kernel_scan(Arc::new(ways::namespaces()));
         self.kernel.wait(kernel_scan::DURATION_MAX);
         if self.has_foreign_writers() || open > 0 {
             self.report_unwatched_changes();
@@ -289,7 +290,7 @@ impl ForeignWriterSearch {
             self.names = NameWatch::new(&self.places).ok();
         }
         self.watch_invisible_users();
-        let namespaces = ways::namespaces();
+        let namespaces = ways::recent_namespaces(PERIOD / 2);
         self.open_elsewhere = elsewhere::uncovered(&namespaces, &self.located);
         self.begin_kernel_scan(namespaces);
         self.kernel.wait(PERIOD / 4);

@@ -4,7 +4,7 @@
 //! The application's requests are read in batches from each mount and submitted one by one to the
 //! state machine. When the state machine allows it, the data path applies a request, ships it
 //! (sends it to the target) and replies to the application. Dirty regions are logged synchronously
-//! on this thread. File flushes run in an `io_uring`. Helper threads sync whole file systems and
+//! on this thread. File flushes and large writes run in `io_uring`. Helper threads sync whole file systems and
 //! read the data for a resync.
 //!
 //! `source/shipping.rs` sends changes, `source/peer.rs` holds the connection to the target, and
@@ -19,10 +19,10 @@ use havre_core::{
     machine::Machine as _,
     replication::{
         intent::{DirtyRegionId, DirtyRegionSet, Intent},
-        record::{FileId, FileTime, ReplicatedChange},
+        record::ReplicatedChange,
         source::{
-            ApplyOutcome, ReplicationSource, RequestDisposition, RequestTicket, SourceCommand,
-            SourceConfig, SourceInput, SourceRequestKind, TICKETS_MAX,
+            ReplicationSource, RequestDisposition, RequestTicket, SourceCommand, SourceConfig,
+            SourceInput, SourceRequestKind, TICKETS_MAX,
         },
     },
     rng::Rng,
@@ -31,21 +31,19 @@ use havre_core::{
 use havre_replication::{
     driver::{SourceDriver as _, SourceDriverState},
     files::{
-        directories::ReplicatedDirectories,
-        dirty_set::DirtySet,
-        exclusions::ExcludedEntries,
-        source::{AppliedChange, FileSource},
+        directories::ReplicatedDirectories, dirty_set::DirtySet, exclusions::ExcludedEntries,
+        source::FileSource,
     },
 };
-use havre_runtime::{
-    system::storage::is_disk_failure,
-    volume::{helper::HelperThread, listener::TargetConnection, verification::SourceVerification},
+use havre_runtime::volume::{
+    helper::HelperThread, listener::TargetConnection, verification::SourceVerification,
 };
 use rustix::io::Errno;
 
 use super::{
-    mounting, offline_changes::BackgroundSearch, out_of_band_writers::ForeignWriters,
-    settings::VolumeSettings, trust::SyncTrust, uring::FlushRing, verification,
+    direct::DirectWriter, mounting, offline_changes::BackgroundSearch,
+    out_of_band_writers::ForeignWriters, settings::VolumeSettings, trust::SyncTrust,
+    uring::FlushRing, verification,
 };
 use crate::{
     daemon::clock,
@@ -54,6 +52,7 @@ use crate::{
     storage::volume::error::VolumeError,
 };
 
+mod applying;
 mod closing;
 mod copying;
 mod cork;
@@ -68,6 +67,7 @@ mod shipping;
 mod verifying;
 mod yielding;
 
+use applying::AdmittedOperation;
 use copying::ItemCopying;
 use cork::StreamCork;
 use flushing::Flushing;
@@ -109,6 +109,7 @@ pub(super) struct SourceDataPath {
     /// The command to stop, which waits here until the kernel has written back its cache.
     closing: Option<(OpId, SourceCommand)>,
     trust: SyncTrust,
+    direct: DirectWriter<AdmittedOperation>,
     flushing: Flushing,
     syncer: HelperThread<SourceReport>,
     shipping: Shipping,
@@ -136,6 +137,7 @@ impl SourceDataPath {
         generation: Generation,
         waker: &Arc<Waker>,
     ) -> Result<Self, (DirtySet, VolumeError)> {
+        let direct = DirectWriter::new(&settings.state_dir);
         let role = out_of_band_writers::watched_role(settings, &table);
         match Self::mount(settings) {
             Ok((sessions, places)) => {
@@ -171,6 +173,7 @@ impl SourceDataPath {
                     next_ticket: 0,
                     closing: None,
                     trust: settings.trust.clone(),
+                    direct,
                     flushing: Flushing::new(FlushRing::new(waker)),
                     syncer: HelperThread::new("havre-sync", Arc::clone(waker)),
                     shipping: Shipping::default(),
@@ -240,7 +243,10 @@ impl SourceDataPath {
     /// Stops the data path, unmounts, and returns the dirty set.
     pub(super) fn end(mut self, settings: &VolumeSettings) -> DirtySet {
         self.out_of_band_writers.end(&mut self.files.dirty);
-        for (_, pending) in self.pending.drain() {
+        self.direct.wait_for_all();
+        let written = std::iter::from_fn(|| self.direct.finished())
+            .map(|(it, _)| PendingOperation::Flushing(it.root, it.operation));
+        for pending in self.pending.drain().map(|(_, pending)| pending).chain(written) {
             let (root, applied) = match pending {
                 PendingOperation::Waiting(root, operation, _)
                 | PendingOperation::Flushing(root, operation) => {
@@ -261,9 +267,13 @@ impl SourceDataPath {
     /// Returns the descriptors to poll for reading, in addition to those from
     /// [`peer_poll`](Self::peer_poll).
     pub(super) fn descriptors(&self) -> Vec<BorrowedFd<'_>> {
-        // Skip mounts that have disappeared, because their descriptors always poll as ready.
-        let mounted = self.sessions.iter().filter(|session| !session.has_ended());
-        mounted.map(FuseSession::fd).chain(self.flushing.ring.fd()).collect()
+        // Skip mounts that cannot be read now, because their descriptors would poll as ready.
+        let mounted = self.sessions.iter().filter(|session| session.takes_requests());
+        mounted
+            .map(FuseSession::fd)
+            .chain(self.flushing.ring.fd())
+            .chain(self.direct.fd())
+            .collect()
     }
 
     /// Returns the descriptors of the connection to the target, with the events to poll for.
@@ -296,7 +306,11 @@ impl SourceDataPath {
     /// Does all the work that is possible now. Returns whether there was any.
     pub(super) fn turn(&mut self) -> bool {
         let mut active = self.take_requests();
-
+        if self.take_direct_writes() {
+            self.direct.submit();
+            self.run();
+            active = true;
+        }
         active |= self.take_flushes();
         active |= self.take_reports();
         active |= self.take_offline_changes() | self.take_out_of_band_writers();
@@ -317,10 +331,14 @@ impl SourceDataPath {
             self.settle_at = Some(now + SETTLE_PERIOD);
         }
         self.start_copies();
+        self.direct.submit();
         if self.state.machine.awaits_target() || !self.cork.holds(now) {
             self.flush_peer();
         }
-        active | self.start_flushes()
+        active |= self.start_flushes();
+        // The last steps may have admitted further writes, which must start before the loop sleeps.
+        self.direct.submit();
+        active
     }
 
     fn submit(&mut self, root: u8, operation: Operation) {
@@ -355,66 +373,6 @@ impl SourceDataPath {
             self.next_ticket += 1;
             ticket
         })
-    }
-
-    fn apply_operation(&mut self, ticket: RequestTicket) {
-        use ReplicatedChange::{Link, LinkOpen, Rename};
-        let Some(PendingOperation::Waiting(root, operation, dirty_regions)) =
-            self.pending.remove(&ticket)
-        else {
-            unreachable!("a change is applied once");
-        };
-        let files = self.sessions[usize::from(root)].files();
-        if self.state.machine.ships() {
-            self.files.before_shipped_change(ticket, operation.in_directory(root), files);
-        }
-        let applied = files.apply(operation);
-        self.flushing.changed();
-        let ended = match (applied.error(), applied.changes().is_empty()) {
-            (None, _) => ApplyOutcome::Changed,
-            (Some(_), true) => ApplyOutcome::Refused,
-            (Some(error), false) if is_disk_failure(&error.into()) => ApplyOutcome::DiskFailed,
-            (Some(_), false) => ApplyOutcome::Unsure,
-        };
-        let changes = (ended == ApplyOutcome::Changed).then(|| applied.changes());
-        let is_shipped = changes.is_some() && self.state.machine.ships();
-        let modified = is_shipped.then(|| self.time_to_ship(root, &applied)).flatten();
-        let operation = applied.operation().in_directory(root);
-        if operation
-            .changes
-            .iter()
-            .any(|it| matches!(it, Rename { .. } | Link { .. } | LinkOpen { .. }))
-        {
-            self.verification.names_moved();
-        }
-        let change = AppliedChange { ticket, dirty_regions, operation, changes, modified };
-        self.files.applied(&self.state.machine, change);
-        self.pending.insert(ticket, PendingOperation::Done(root, applied));
-        if ended == ApplyOutcome::Changed {
-            self.hurry(ticket);
-        }
-        self.feed(SourceInput::Applied { ticket, applied: ended });
-        if ended == ApplyOutcome::Unsure {
-            self.give_up_stream("an operation failed halfway".into());
-        }
-    }
-
-    fn time_to_ship(&mut self, root: u8, applied: &AppliedOperation) -> Option<(FileId, FileTime)> {
-        let sets = |change: &ReplicatedChange| matches!(change, ReplicatedChange::SetTimes { .. });
-        // With the write-back cache, the kernel maintains the times of written files and reports
-        // them later.
-        let reported_later = |change: &ReplicatedChange| {
-            self.write == WriteMode::Back && matches!(change, ReplicatedChange::Write { .. })
-        };
-        let changes = applied.changes();
-        let file = applied.operation().file()?;
-        if changes.iter().any(sets) || changes.iter().all(reported_later) {
-            return None;
-        }
-        let files = self.sessions[usize::from(root)].files();
-        let stat = rustix::fs::fstat(files.descriptor(file.id)?).ok()?;
-        let nanoseconds = u32::try_from(stat.st_mtime_nsec).unwrap_or(0);
-        Some((file.id, FileTime { seconds: stat.st_mtime, nanoseconds }))
     }
 
     fn reply(&mut self, ticket: RequestTicket, verdict: RequestDisposition) {

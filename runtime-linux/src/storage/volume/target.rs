@@ -8,6 +8,7 @@
 
 use std::{collections::VecDeque, ops::Range, os::fd::BorrowedFd, sync::Arc};
 
+use bytes::BytesMut;
 use havre_core::{
     effect::VolumeEvent,
     generation::Generation,
@@ -29,7 +30,7 @@ use havre_replication::{
         directories::ReplicatedDirectories,
         dirty_set::DirtySet,
         exclusions::ExcludedEntries,
-        target::{ElementFailure, FileTarget, UnflushedFile},
+        target::{FileTarget, UnflushedFile},
     },
 };
 use havre_runtime::volume::{
@@ -42,22 +43,29 @@ use rustix::event::PollFd;
 
 use crate::storage::volume::error::VolumeError;
 
+mod applying;
 mod dirty_regions;
 pub(super) mod duty;
 mod out_of_band_writers;
 mod quarantine;
 
-use self::{dirty_regions::DirtyRegionSearch, quarantine::TargetQuarantine};
+use self::{
+    applying::ReceivedWrite, dirty_regions::DirtyRegionSearch, quarantine::TargetQuarantine,
+};
 use super::{
+    direct::DirectWriter,
     fs::{descriptor, root_handle},
     offline_changes::BackgroundSearch,
     out_of_band_writers::{ForeignWriters, WatchedRole},
     readonly,
     settings::VolumeSettings,
     uring::FlushRing,
-    usable, verification,
+    verification,
 };
-use crate::{daemon::clock, process::waker::Waker};
+use crate::{daemon::clock, process::waker::Waker, storage::huge_pages};
+
+/// The size of an input buffer: the largest write, and the bytes that may arrive with its end.
+const INPUT_BYTES: usize = 512 << 10;
 
 /// Returns the maximum number of files that a target keeps open.
 fn open_max() -> usize {
@@ -83,6 +91,11 @@ pub(super) struct TargetDataPath {
     settings: VolumeSettings,
     peer: SourceConnection,
     waiting: VecDeque<WaitingElement>,
+    direct: DirectWriter<ReceivedWrite>,
+    /// Why a write failed after it had been reported as applied. No later sync may succeed.
+    lost_write: Option<StoreFailure>,
+    /// Input buffers that direct writes no longer use.
+    spare_inputs: Vec<BytesMut>,
     ring: FlushRing,
     flushes: usize,
     flushes_ok: bool,
@@ -101,6 +114,7 @@ impl TargetDataPath {
         generation: Generation,
         waker: &Arc<Waker>,
     ) -> Result<Self, (DirtySet, VolumeError)> {
+        let direct = DirectWriter::new(&settings.state_dir);
         let parts = Self::prepare(settings, waker).and_then(|(places, ring, syncer)| {
             Ok((TargetQuarantine::begin(settings, &places, waker)?, places, ring, syncer))
         });
@@ -151,6 +165,9 @@ impl TargetDataPath {
             settings: settings.clone(),
             peer: SourceConnection::new(link),
             waiting: VecDeque::new(),
+            direct,
+            lost_write: None,
+            spare_inputs: Vec::new(),
             ring,
             flushes: 0,
             flushes_ok: true,
@@ -181,13 +198,15 @@ impl TargetDataPath {
 
     /// Stops the data path, removes the read-only mounts, and returns the dirty set.
     pub(super) fn end(mut self) -> DirtySet {
+        self.direct.wait_for_all();
+        self.take_direct_writes();
         self.out_of_band_writers.end(&mut self.files.dirty);
         self.settings.rfs.directories.iter().for_each(|dir| readonly::uncover(&dir.dir));
         self.files.dirty
     }
 
     pub(super) fn descriptors(&self) -> Vec<BorrowedFd<'_>> {
-        self.ring.fd().into_iter().collect()
+        self.ring.fd().into_iter().chain(self.direct.fd()).collect()
     }
 
     pub(super) fn peer_poll(&self) -> Vec<PollFd<'_>> {
@@ -213,7 +232,9 @@ impl TargetDataPath {
         } else if !self.waits() {
             self.handle_timeout(now);
         }
-        active |= self.take_peer(now);
+        active |= self.take_peer(now) | self.take_direct_writes();
+        self.direct.submit();
+        self.run();
         while let Some((_, result)) = self.ring.completed() {
             active = true;
             self.flushes -= 1;
@@ -269,6 +290,7 @@ impl TargetDataPath {
     fn take_batch(&mut self) {
         let Some(connection) = &mut self.peer.connection else { return };
         let (input, arrived) = connection.lend_input();
+        let input = Arc::new(input);
         let mut used = arrived.start;
         let mut fault = None;
         while self.peer.connection.is_some() {
@@ -297,7 +319,16 @@ impl TargetDataPath {
         self.apply_due(&input, saved);
         self.input(TargetInput::BatchEnd);
         if let Some(connection) = &mut self.peer.connection {
-            connection.return_input(input, used - arrived.start);
+            match Arc::try_unwrap(input) {
+                Ok(input) => connection.return_input(input, used - arrived.start),
+                Err(shared) => {
+                    if self.spare_inputs.is_empty() {
+                        self.spare_inputs.extend(huge_pages::buffers(INPUT_BYTES));
+                    }
+                    let spare = self.spare_inputs.pop().unwrap_or_default();
+                    connection.replace_input(spare, &shared[used..]);
+                }
+            }
         }
         if let Some(fault) = fault {
             self.lose(&fault);
@@ -319,46 +350,6 @@ impl TargetDataPath {
                 self.input(TargetInput::Message(other));
             }
         }
-    }
-
-    /// Applies the waiting elements. `saved` is the result of making their dirty regions durable.
-    fn apply_due(&mut self, input: &[u8], saved: Result<(), StoreFailure>) {
-        while let Some(waiting) = self.waiting.pop_front() {
-            let payload = input.get(waiting.payload.clone()).unwrap_or_default();
-            let result = saved.clone().and_then(|()| self.carry_out(&waiting.element, payload));
-            self.input(TargetInput::Applied { seq: waiting.seq, result });
-        }
-        if let Err(error) = saved {
-            self.feed(TargetInput::Spoiled { error: error.to_string() });
-        }
-    }
-
-    fn carry_out(&mut self, element: &StreamElement, payload: &[u8]) -> Result<(), StoreFailure> {
-        let answer = match element {
-            StreamElement::Verify(body) => self
-                .verification
-                .take(body)
-                .map_err(StoreFailure::of)?
-                .map(|question| self.verification.answer_now(question)),
-            _ => {
-                let is_step = matches!(element, StreamElement::Item { .. });
-                is_step
-                    .then(|| self.quarantine.refusal())
-                    .flatten()
-                    .map(StoreFailure)
-                    .map_or(Ok(()), Err)?;
-                let done = self.files.carry_out(element, payload);
-                done.map_err(|failure| StoreFailure(self.describe_failure(failure)))?
-            }
-        };
-        answer.iter().for_each(|answer| self.peer.send(answer));
-        Ok(())
-    }
-
-    fn describe_failure(&mut self, ElementFailure { text, cause }: ElementFailure) -> String {
-        let Some(error) = cause else { return text };
-        let question = self.ask_for_room(&error);
-        question.unwrap_or_else(|| usable::describe_disk_error(&self.settings, &error, text))
     }
 
     fn flush_files(&mut self, files: &[UnflushedFile]) {
@@ -431,6 +422,11 @@ impl TargetDriver for TargetDataPath {
     }
 
     fn sync_all(&mut self) {
+        self.direct.wait_for_all();
+        self.take_direct_writes();
+        if self.lost_write.is_some() {
+            return self.feed(TargetInput::Synced { ok: false });
+        }
         if let Some(files) = self.files.take_unflushed() {
             return self.flush_files(&files);
         }

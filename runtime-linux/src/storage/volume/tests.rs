@@ -17,6 +17,7 @@ mod random;
 mod resync;
 mod returning;
 mod source;
+mod streams;
 mod times;
 
 use std::{

@@ -25,9 +25,7 @@ use havre_replication::{
     driver::{DataPathDriver, DataPathRole, DataPathRoles},
     files::dirty_set::DirtySet,
 };
-use havre_runtime::{
-    node::server::on_a_thread, system::storage::DiskProbe, volume::idle::IdlePolling,
-};
+use havre_runtime::{system::storage::DiskProbe, volume::idle::IdlePolling};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use tokio::sync::{mpsc, oneshot};
 
@@ -79,7 +77,7 @@ impl VolumeHandle {
             request
         {
             let (directories, module) = (Arc::clone(&self.directories), self.module);
-            return on_a_thread(move || directories.probe(DiskProbe { module, max_age })).await;
+            return DiskProbe { module, max_age }.run(move |probe| directories.probe(probe)).await;
         }
         let (sender, receiver) = oneshot::channel();
         let ended = || Outcome::Failed("the data path has stopped: restart the module".into());

@@ -92,9 +92,9 @@ impl SyncTrust {
         result
     }
 
-    /// Syncs a whole file system.
-    pub fn sync(&self, file_system: impl AsFd) -> io::Result<()> {
-        self.heed(rustix::fs::syncfs(file_system).map_err(io::Error::from))
+    /// Syncs the whole file system of a replicated directory.
+    pub fn sync(&self, root: impl AsFd) -> io::Result<()> {
+        self.heed(super::fs::sync_file_system(root.as_fd()).map_err(io::Error::from))
     }
 
     /// Syncs a file, with `fdatasync` if `data_only` is set and with `fsync` otherwise.

@@ -1,8 +1,8 @@
 //! Flushes files asynchronously through `io_uring`, so that the module's thread does not block.
 //!
 //! A flush can take a fraction of a millisecond, or several seconds. During that time the thread
-//! continues to receive, send and acknowledge changes. Writes do not use the ring. They only copy
-//! memory into the page cache, and `pwrite` does that faster (see docs/performance.md).
+//! continues to receive, send and acknowledge changes. Small writes use no ring, because they only
+//! copy memory into the page cache. Large writes have their own ring, in `direct.rs`.
 //!
 //! If `io_uring` is unavailable, a helper thread flushes one file at a time.
 

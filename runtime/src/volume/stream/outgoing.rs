@@ -7,6 +7,8 @@
 
 use std::{collections::VecDeque, io::IoSlice, ops::Range, sync::Arc};
 
+use bytes::BytesMut;
+
 /// The maximum number of slices in one vectored write.
 const SLICES_MAX: usize = 32;
 /// A buffer is reused only if its capacity is at most this.
@@ -18,7 +20,7 @@ pub struct OutgoingFrame {
     /// The start of the frame: the prefix, the header and any payload that was copied.
     pub head: Vec<u8>,
     /// A buffer that holds the rest of the frame, and the range of that data within the buffer.
-    pub rest: Option<(Vec<u8>, Range<usize>)>,
+    pub rest: Option<(BytesMut, Range<usize>)>,
 }
 
 impl OutgoingFrame {
@@ -150,7 +152,7 @@ mod tests {
                 let head = vec![index as u8; head];
                 expected.extend_from_slice(&head);
                 if is_frame {
-                    let buffer = vec![200; rest + 7];
+                    let buffer = BytesMut::from(&vec![200; rest + 7][..]);
                     expected.extend_from_slice(&buffer[7..]);
                     let frame = OutgoingFrame { head, rest: Some((buffer, 7..rest + 7)) };
                     queue.frame(Arc::new(frame));

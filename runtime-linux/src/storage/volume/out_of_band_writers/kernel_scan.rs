@@ -2,7 +2,10 @@
 //! resolves paths of other programs, so any hung mount can block it.
 
 use std::{
-    sync::mpsc::{Receiver, RecvTimeoutError, channel},
+    sync::{
+        Arc,
+        mpsc::{Receiver, RecvTimeoutError, channel},
+    },
     time::{Duration, Instant},
 };
 
@@ -47,7 +50,7 @@ impl KernelScan {
 
 impl ForeignWriterSearch {
     /// Starts a search, unless the last one is still running.
-    pub(super) fn begin_kernel_scan(&mut self, namespaces: Vec<MountNamespace>) {
+    pub(super) fn begin_kernel_scan(&mut self, namespaces: Arc<Vec<MountNamespace>>) {
         if self.kernel.running.is_some() {
             return;
         }

@@ -138,7 +138,7 @@ impl SourceDataPath {
                 let file = match files.raw(operation) {
                     Some(DirectCall::SyncData(file)) => Some((file, true)),
                     Some(DirectCall::SyncAll(file)) => Some((file, false)),
-                    Some(DirectCall::Write(..)) | None => None,
+                    None => None,
                 };
                 (*root, file)
             }

@@ -3,6 +3,7 @@
 
 use std::{collections::VecDeque, ops::Range, sync::Arc};
 
+use bytes::{Bytes, BytesMut};
 use havre_core::{
     ids::Seq,
     replication::{
@@ -41,12 +42,12 @@ pub(super) enum FramePayload<'a> {
     /// Bytes that are copied into the frame.
     Copied(&'a [u8]),
     /// A range of a borrowed buffer, which is later returned to its owner.
-    Lent(BufferLender, Vec<u8>, Range<usize>),
+    Lent(BufferLender, BytesMut, Range<usize>),
 }
 
 /// Buffers to return to their owners, because the target has received the frames that borrowed
 /// them. A buffer is `None` if the connection still uses it, so that it cannot be returned.
-pub(super) type ReturnedBuffers = Vec<(BufferLender, Option<Vec<u8>>)>;
+pub(super) type ReturnedBuffers = Vec<(BufferLender, Option<BytesMut>)>;
 
 /// The maximum number of frame buffers that are kept for reuse.
 const SPARE_MAX: usize = 64;
@@ -192,7 +193,7 @@ impl SourceDataPath {
         let element = StreamElement::Item { item: ItemKey::default(), body: step.body };
         let payload = match step.payload.len() {
             ..=COPIED_BYTES_MAX => FramePayload::Copied(&step.payload),
-            len => FramePayload::Lent(BufferLender::Copy, step.payload, 0..len),
+            len => FramePayload::Lent(BufferLender::Copy, Bytes::from(step.payload).into(), 0..len),
         };
         self.shipping.send_element(seq, element, payload, &mut self.peer);
     }
@@ -205,7 +206,7 @@ impl SourceDataPath {
                     self.sessions[usize::from(root)].files().give_back(buffer)
                 }
                 BufferLender::Copy => {
-                    buffer.into_iter().for_each(|buffer| self.copying.give_back(buffer))
+                    buffer.into_iter().for_each(|buffer| self.copying.give_back(buffer.into()))
                 }
             }
         }

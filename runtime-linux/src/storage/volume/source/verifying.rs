@@ -1,7 +1,7 @@
 //! Executes the source's steps of a verification, which compares the two copies.
 //!
-//! This thread applies and sends each change immediately. Between two requests, the local copy
-//! therefore contains exactly the changes that have been put into the stream.
+//! This thread sends each change as soon as it is applied. While no direct write is pending, the
+//! local copy therefore contains exactly the changes that have been put into the stream.
 
 use havre_core::{replication::source::SourceInput, time::Instant};
 use havre_replication::driver::SourceDriver as _;
@@ -19,6 +19,11 @@ impl SourceDataPath {
             match step {
                 VerificationStep::Ship(body) => self.feed(SourceInput::Verify(body)),
                 VerificationStep::Exact { number, .. } => {
+                    while !self.direct.is_idle() {
+                        self.direct.wait_for_all();
+                        self.take_direct_writes();
+                        self.run();
+                    }
                     if let Some(body) = self.verification.describe_now(number) {
                         self.feed(SourceInput::Verify(body));
                     }

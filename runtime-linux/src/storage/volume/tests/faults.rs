@@ -19,17 +19,17 @@ use super::{Pair, SyncTrust, TestVolume, ended, pattern, start, write_synced};
 use crate::storage::volume::intent_log::open_log;
 
 /// A small separate file system that a test can fill.
-struct SmallDisk {
-    mount: PathBuf,
+pub(super) struct SmallDisk {
+    pub(super) mount: PathBuf,
     _image: TempDir,
 }
 
 impl SmallDisk {
-    fn new(bytes: u64) -> Self {
+    pub(super) fn new(bytes: u64) -> Self {
         Self::formatted(bytes, "mkfs.ext4", &["-q", "-F"])
     }
 
-    fn formatted(bytes: u64, program: &str, arguments: &[&str]) -> Self {
+    pub(super) fn formatted(bytes: u64, program: &str, arguments: &[&str]) -> Self {
         need::programs(&[program, "mount", "fsfreeze"]);
         let image = tempdir().expect("tempdir");
         let file = image.path().join("disk");

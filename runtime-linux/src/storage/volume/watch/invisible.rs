@@ -28,6 +28,7 @@ use super::{
     links::{ENTRIES_PER_TAKE, REPORTS, handle_at, with_excluded},
     parse, record,
 };
+use crate::daemon::clock::until_next;
 use crate::storage::{
     leases::{OtherUsers, open_unleased},
     volume::{
@@ -106,7 +107,8 @@ impl InvisibleUserWatch {
             let files = watch.locate_used(halt)?;
             let is_incomplete = watch.suspects.values().any(|it| it.untested > UNTESTED_MAX);
             report(InvisibleUse { files, is_incomplete });
-            watch.group.rest(PERIOD, |span| halt.rest(span, None));
+            let span = if watch.suspects.is_empty() { until_next(2 * PERIOD) } else { PERIOD };
+            watch.group.rest(span, |span| halt.rest(span, None));
         }
         Ok(())
     }
