@@ -147,6 +147,9 @@ pub(crate) enum CommandArguments {
     /// Compare the two copies while the application runs, and repair differences.
     #[command(after_help = verify::EXAMPLES)]
     Verify(verify::VerifyArgs),
+    /// Make, list and restore restore points, or run your own backup program.
+    #[command(subcommand)]
+    Backup(crate::backup::BackupCommand),
     /// Prove that both nodes of a mirror can run the application, and write a report.
     #[command(after_help = crate::drill::EXAMPLES)]
     Drill(crate::drill::DrillArgs),

@@ -10,7 +10,7 @@ const GROUPS: [(&str, &str); 8] = [
     ("Getting started", "setup state demo selftest"),
     ("Running applications", "start stop restart swap stopstart forcestop prim second farm"),
     ("Configuration", "module config cluster volume console alarm"),
-    ("Maintenance", "evacuate shutdown drill verify quarantine failover checker errd boot"),
+    ("Maintenance", "backup evacuate shutdown drill verify quarantine failover checker errd boot"),
     ("Logs and support", "log logsave cmdlog snapshot version level"),
     (
         "For scripts",

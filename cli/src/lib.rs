@@ -24,6 +24,7 @@
 //! - `evacuate` moves all applications off a node. `farm` explains and drains a farm.
 //! - `checks` sets resources and maintenance switches, and reads the restart limit.
 //! - `verify` compares the two copies. `quarantine` handles the files that a resync has saved.
+//! - `backup` makes and restores restore points.
 //!
 //! **Observing**
 //! - `state` shows the state of the modules. `wait` waits for a state.
@@ -52,6 +53,7 @@
 mod about;
 mod alarm;
 mod arguments;
+mod backup;
 mod checks;
 mod cluster;
 mod command;
@@ -239,6 +241,7 @@ fn execute_locally<C: Commands>(
             trace::start(args.trace);
             witness::run(dir, &args, &commands.platform()?)
         }
+        CommandArguments::Backup(command) => backup::run(here, command),
         CommandArguments::Cluster(command) => cluster::run(dir, command),
         CommandArguments::Config(command) => config::run(dir, command),
         CommandArguments::Volume(command) => volume::run(commands, dir, &command),

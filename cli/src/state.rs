@@ -1,9 +1,10 @@
 //! `havre state` shows the state of a node as text, as JSON or as an exit code.
 
-use std::{io::IsTerminal, process::ExitCode, time::Duration};
+use std::{collections::BTreeMap, io::IsTerminal, process::ExitCode, time::Duration};
 
 use anyhow::Result;
 use clap::Args;
+use havre_console::{backup::BackupSummary, words::Language};
 use havre_core::{
     generation::CopyState,
     status::{ModuleStatus, Phase, ReasonCode, ResyncProgress, State, WaitReason},
@@ -69,7 +70,8 @@ pub(super) fn run(target: &DaemonTarget, args: &StateArgs) -> Result<ExitCode> {
         let brief = args.level || args.quiet;
         let verdicts = if brief { Vec::new() } else { verdict::fetch(&client).await };
         let console = if brief { None } else { verdict::console(&client, &snapshot).await };
-        show(NodeState { snapshot, verdicts, console }, name.as_deref(), args)
+        let backups = if brief { BTreeMap::new() } else { verdict::backups(&client).await };
+        show(NodeState { snapshot, verdicts, backups, console }, name.as_deref(), args)
     });
     match shown {
         Err(error) if args.quiet => {
@@ -86,6 +88,8 @@ struct NodeState {
     #[serde(flatten)]
     snapshot: NodeSnapshot,
     verdicts: Vec<ModuleVerdict>,
+    /// The restore points of the modules that have any.
+    backups: BTreeMap<String, BackupSummary>,
     /// The URL of this node's web console.
     console: Option<String>,
 }
@@ -101,7 +105,7 @@ fn show(mut state: NodeState, name: Option<&str>, args: &StateArgs) -> Result<Ex
         }
     }
     verdicts.retain(|verdict| snapshot.node.modules.iter().any(|m| m.name == verdict.name));
-    let NodeState { snapshot, verdicts, console } = &state;
+    let NodeState { snapshot, verdicts, backups, console } = &state;
     if args.json {
         print(&(serde_json::to_string_pretty(&state)? + "\n"))?;
     } else if args.level {
@@ -110,7 +114,7 @@ fn show(mut state: NodeState, name: Option<&str>, args: &StateArgs) -> Result<Ex
         print(&words)?;
     } else if !args.quiet {
         let colours = std::io::stdout().is_terminal();
-        let mut text = text_of(snapshot, verdicts, args.verbose, colours);
+        let mut text = text_of(snapshot, verdicts, backups, args.verbose, colours);
         if let Some(url) = console {
             line(&mut text, format_args!("console          {url}"));
         }
@@ -129,6 +133,7 @@ fn show(mut state: NodeState, name: Option<&str>, args: &StateArgs) -> Result<Ex
 pub(super) fn text_of(
     snapshot: &NodeSnapshot,
     verdicts: &[ModuleVerdict],
+    backups: &BTreeMap<String, BackupSummary>,
     verbose: bool,
     colours: bool,
 ) -> String {
@@ -151,6 +156,9 @@ pub(super) fn text_of(
         describe(&mut text, module, snapshot.now, waits.map(String::as_str), colours);
         if let Some(verdict) = verdicts.iter().find(|verdict| verdict.name == module.name) {
             verdict::describe(&mut text, verdict, verbose);
+        }
+        if let Some(summary) = backups.get(&module.name) {
+            line(&mut text, format_args!("  backup         {}", summary.sentence(Language::En)));
         }
         if verbose {
             details(&mut text, module, snapshot);
@@ -317,7 +325,7 @@ mod tests {
             db               PRIM Ready, data up to date\n  \
               peer           node2 SECOND Ready\n  \
               since          60 s: the secondary is synchronised\n";
-        assert_eq!(text_of(&snapshot, &[], false, false), expected);
+        assert_eq!(text_of(&snapshot, &[], &[].into(), false, false), expected);
     }
 
     #[test]
@@ -336,7 +344,13 @@ mod tests {
             bytes_copied: 5,
             elapsed: Duration::from_secs(8),
         });
-        let text = text_of(&NodeSnapshot::of(Instant::from_millis(70_000), node), &[], true, true);
+        let text = text_of(
+            &NodeSnapshot::of(Instant::from_millis(70_000), node),
+            &[],
+            &[].into(),
+            true,
+            true,
+        );
         for part in [
             "\x1b[31mWAIT NotReady\x1b[0m, data not up to date",
             "node2 not responding",

@@ -6,9 +6,11 @@
 //! decides which changes deserve an alarm, and [`watcher`] puts the alarm into the [`outbox`].
 //! [`courier`] sends it, unless another node has already done so. If two nodes cannot reach each
 //! other, both send the alarm, because a duplicate is better than no alarm. If no node is left,
-//! the outside [`heartbeat`] stops. [`dangers`] raises the few alarms that no verdict shows.
+//! the outside [`heartbeat`] stops. [`dangers`] and [`backups`] raise the alarms that no verdict
+//! shows.
 
 pub mod api;
+mod backups;
 mod changes;
 pub mod channel;
 mod courier;

@@ -17,7 +17,7 @@ use maud::{Markup, html};
 
 use self::action::ActionOffer;
 use crate::{
-    card,
+    backup, card,
     cluster_status::{ClusterStatus, ModuleOverview, sentences},
     page,
     page::{
@@ -53,6 +53,7 @@ async fn application(visit: Visit, Path(name): Path<String>) -> Response {
             @if card::is_mirror(&cluster_status, module) {
                 a href={ "/modules/" (name) "/drill" } { (words::drill(l)) }
             }
+            (backup::link(&visit, module))
             (whatif::link(l, module))
             a href={ "/modules/" (name) "/settings" } { (page::words::settings(l)) }
             @if visit.may(AccountRole::Admin) {
@@ -61,6 +62,7 @@ async fn application(visit: Visit, Path(name): Path<String>) -> Response {
         }
         section #state .card data-region {
             (verdict(l, &cluster_status, module))
+            (backup::notice(&visit, &name))
             (card::servers(l, &cluster_status, module))
         }
         section #actions .card data-region {

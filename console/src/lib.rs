@@ -25,6 +25,7 @@
 //! | | `watcher` | keeps the cluster status up to date |
 //! | | `commands` | sends one command to several nodes in a safe order |
 //! | 7 | `access` | TLS, certificates, accounts and sessions |
+//! | | `backup` | restore points: repositories, schedules and jobs |
 //! | | `card` | the servers of one application side by side |
 //! | | `history` | incidents and logs |
 //! | | `quarantine` | quarantined files, and the confirmation of a paused resync |
@@ -51,6 +52,7 @@
 pub mod access;
 pub mod alarms;
 mod application;
+pub mod backup;
 pub(crate) mod card;
 pub mod choice;
 mod cluster_status;

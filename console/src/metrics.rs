@@ -17,6 +17,7 @@ use self::{families::MetricFamily as M, sheet::MetricSheet};
 use crate::{
     access, alarms,
     alarms::AlarmState,
+    backup,
     cluster_status::{ClusterStatus, NodeAnswer},
     context::{Console, ConsoleState},
     routes::{ApiOperation, RouteTable},
@@ -55,6 +56,12 @@ fn of_console(sheet: &mut MetricSheet, console: &Console) {
     }
     if let Some(shown) = access::certificate::shown(console) {
         sheet.put(M::CertificateEnd, &["console"], shown.ends_ms as f64 / 1e3);
+    }
+    for (name, summary) in backup::summaries(console) {
+        sheet.put(M::BackupFails, &[&name], summary.needs_attention());
+        if let Some(point) = summary.newest {
+            sheet.put(M::RestorePoint, &[&name], (point.time_ms / 1_000) as f64);
+        }
     }
     for receiver in alarms::channels(console).keys() {
         let counts = console.state::<AlarmState>().counts(receiver);

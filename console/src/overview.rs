@@ -14,7 +14,7 @@ use crate::{
         action::{ActionKind, ActionOffer},
         maintenance,
     },
-    card,
+    backup, card,
     cluster_status::{ClusterStatus, ModuleOverview, sentences},
     history,
     page::{
@@ -44,6 +44,7 @@ async fn overview(visit: Visit) -> Markup {
     let all = &cluster_status.modules;
     let has_card =
         |module: &&ModuleOverview| all.len() <= CARDS_MAX || Tone::of_module(module) != Tone::Ok;
+    let backups = backup::summaries(&visit.console);
     let (cards, rows) = all.split_at(all.iter().take(CARDS_MAX).take_while(has_card).count());
     let incidents = cards.iter().map(|module| last_incident(&visit, module));
     let incidents = futures_util::future::join_all(incidents).await;
@@ -57,12 +58,18 @@ async fn overview(visit: Visit) -> Markup {
                         (crate::application::verdict(l, &cluster_status, module))
                     }
                     (card::roles(l, &cluster_status, module))
+                    (backup::notice(&visit, &module.name))
                     (maintenance::notice(&visit, &module.name))
                     (next_steps(&visit, &cluster_status, module))
                     (incident.unwrap_or_default())
                 }
             }
             @if !rows.is_empty() { (table(l, rows)) }
+            @for module in rows {
+                @if let Some(it) = backups.get(&module.name).filter(|it| it.needs_attention()) {
+                    (fact(Tone::Warn, page::words::named(l, &module.name, it.sentence(l))))
+                }
+            }
             @if !all.is_empty() && visit.may(AccountRole::Admin) {
                 div.acts { a.btn href="/setup" { (words::protect_one(l)) } }
             }

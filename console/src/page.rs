@@ -22,6 +22,7 @@ pub(crate) enum Screen {
     Overview,
     /// The page of one application, which is reached from the overview.
     Application,
+    Backups,
     Drill,
     WhatIf,
     Graphs,
@@ -39,6 +40,7 @@ impl Screen {
         match self {
             Self::Overview => "verdict",
             Self::Application => "console#actions",
+            Self::Backups => "operations/backup",
             Self::Drill => "drill",
             Self::WhatIf => "whatif",
             Self::Graphs => "graphs",

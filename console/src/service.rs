@@ -33,6 +33,7 @@ pub fn start(
     states.insert(Arc::new(crate::settings::claim::SettingsClaims::default()));
     states.insert(Arc::new(crate::access::AccessState::default()));
     states.insert(Arc::new(crate::alarms::AlarmState::default()));
+    states.insert(Arc::new(crate::backup::BackupState::default()));
     states.insert(Arc::new(crate::graphs::GraphState::default()));
     states.insert(Arc::new(crate::history::HistoryState::default()));
     let console = Arc::new(Console {
@@ -52,6 +53,7 @@ pub fn start(
         tokio::spawn(crate::history::facts::keep(Arc::clone(&console)));
         tokio::spawn(crate::graphs::keep(Arc::clone(&console)));
         tokio::spawn(crate::alarms::keep(Arc::clone(&console)));
+        tokio::spawn(crate::backup::keep(Arc::clone(&console)));
         tokio::spawn(crate::drill::keep(Arc::clone(&console)));
         tokio::spawn(crate::members::adopt_modules(Arc::clone(&console)));
         tokio::spawn(crate::exchange::keep(Arc::clone(&console)));
@@ -65,6 +67,7 @@ fn all_routes() -> RouteTable {
     let mut table = RouteTable::of_daemon();
     crate::access::routes(&mut table);
     crate::alarms::routes(&mut table);
+    crate::backup::routes(&mut table);
     crate::choice::routes(&mut table);
     crate::graphs::routes(&mut table);
     crate::history::routes(&mut table);

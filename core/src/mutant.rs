@@ -177,6 +177,16 @@ mutants! {
     LayoutRivalAccepted,
     /// `prim` takes a lease although the peer may still use another witness.
     LayoutTrustsAnyWitness,
+    /// A rename is not noted for the frozen copy.
+    FrozenRenameNotNoted,
+    /// When one name of a file is removed, the changes under that name miss its other names.
+    FrozenOtherNamesForgotten,
+    /// The frozen copy still counts as complete while it is being refreshed.
+    FrozenStaysSealed,
+    /// Changes, and with them a takeover, are held back until the frozen copy is complete.
+    FrozenHoldOutlastsTakeover,
+    /// A restore marks its directories only after it has changed the files.
+    FrozenRestoreMarkedLate,
 }
 
 #[cfg(feature = "mutants")]

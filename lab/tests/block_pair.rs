@@ -106,6 +106,39 @@ impl DiskSite {
     }
 }
 
+#[test]
+fn a_restore_point_of_a_busy_disk_holds_every_acknowledged_block() {
+    need::disks();
+    need::programs(&["restic"]);
+    let (mut site, ledger) = (DiskSite::start("second", 6_000), BlockLedger::default());
+    let repository = site.data.with_file_name("repository").display().to_string();
+    site.primary();
+    let add = ["backup", "repository", "add", "office", &repository];
+    site.cluster.havre(0, &add).expect("a repository");
+    let saved = thread::scope(|scope| {
+        let disk = site.disk(0);
+        scope.spawn(|| ledger.write(disk));
+        ledger.wait_for_more(100);
+        let first = site.try_havre(0, "backup now");
+        let saved = ledger.fork();
+        let second = site.try_havre(0, "backup now");
+        site.havre(0, "-H * stop");
+        assert!(first.is_ok() && second.is_ok(), "{first:?} {second:?}");
+        saved
+    });
+    (0..2).for_each(|node| site.reaches(node, &[State::Stop]));
+    for node in 0..2 {
+        let folder = site.cluster.lab().machine(node).seen_from_outside(&site.data);
+        folder.and_then(|folder| fs::remove_file(folder.join("disk.img"))).expect("an image");
+    }
+    site.havre(0, "backup restore --point latest --no-save --yes");
+    let primary = site.primary();
+    site.cluster.power_off(primary).expect("a power cut");
+    site.reaches(1 - primary, &[State::Alone]);
+    wait_for("the disk", || site.try_havre(1 - primary, "waitstate ALONE").is_ok());
+    saved.check(&mut site.disk(1 - primary));
+}
+
 /// Cuts the power in four patterns, in rotation:
 ///
 /// 1. The primary loses power.

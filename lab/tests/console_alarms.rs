@@ -1,7 +1,7 @@
 //! Tests the alarms, the history page and the metrics of a pair whose primary fails. The alarms go
 //! to real mail, webhook and SNMP receivers.
 
-mod receivers;
+pub(crate) mod receivers;
 mod services;
 
 use std::{

@@ -8,11 +8,14 @@
 //! `cargo test --test system pair_data::` runs the tests of one file.
 #![cfg(target_os = "linux")]
 
+mod backups;
+mod backups_postgres;
 mod block_iscsi;
 mod block_pair;
 mod block_support;
 mod console_access;
 mod console_alarms;
+mod console_backups;
 mod console_directory;
 mod console_drill;
 mod console_graphs;

@@ -4,6 +4,7 @@
 
 mod new_module;
 mod refusals;
+mod restore_points;
 
 use std::{collections::BTreeSet, fs, path::Path};
 
@@ -136,11 +137,10 @@ fn everyday_commands_backup_and_support_work_behind_the_firewall() {
     shop.give(1, "havre stop -m web; havre start --all; havre waitstart --all");
 
     let (backup, saved) = (page("backup"), shop.acknowledged.clone());
-    shop.follow(&backup.section("Back up the data"));
-    shop.follow(&backup.section("Back up the configuration"));
+    shop.follow(&backup.section("Use your own backup program"));
     shop.give(0, "havre config check shop.safe");
     shop.acknowledged = saved;
-    shop.follow(&backup.section("Restore the data"));
+    shop.follow(&backup.section("Restore your own backup"));
     shop.give(0, "havre swap -m shop; havre waitstate -m shop PRIM");
     shop.serves();
 

@@ -13,6 +13,11 @@ mod source;
 mod target;
 mod work;
 
+/// The name of a disk's image in its folder.
+pub const IMAGE_NAME: &str = "disk.img";
+/// The offset in an image at which the disk's data begin.
+pub const HEADER_BYTES: u64 = 1 << 20;
+
 pub use self::{
     buffer::BlockBuffer,
     geometry::{BlockDisks, BlockGeometry, DiskShape, REGION_BYTES, dirty_region_of, place_of},

@@ -145,6 +145,8 @@ pub trait FileHandle: Any + Debug + Send + Sync {
     fn next_hole(&self, offset: u64) -> io::Result<u64>;
     /// Makes this file or directory durable.
     fn sync(&self) -> io::Result<()>;
+    /// Makes everything on the file system of this directory durable.
+    fn sync_file_system(&self) -> io::Result<()>;
 
     /// Works like [`read_at`](Self::read_at), but bypasses the page cache if the file system allows
     /// that. The buffer and the offset should be aligned to [`UNCACHED_ALIGNMENT`].
@@ -154,6 +156,11 @@ pub trait FileHandle: Any + Debug + Send + Sync {
 
     /// Returns the free space on the file system, or `None` if it is unknown.
     fn free_bytes(&self) -> Option<u64> {
+        None
+    }
+
+    /// Returns the size of the file system, or `None` if it is unknown.
+    fn total_bytes(&self) -> Option<u64> {
         None
     }
 

@@ -25,6 +25,7 @@
 //! | [`files::resync`] | makes the dirty regions equal on both nodes |
 //! | [`files::quarantine`] | saves the files that a resync would destroy |
 //! | [`verify`] | compares the two copies while the application runs |
+//! | [`frozen`] | keeps a consistent copy for backup programs, and restores the data |
 //!
 //! # Where is it decided?
 //!
@@ -41,11 +42,14 @@
 //! | What does the secondary apply to a disk? | `blocks/target.rs` | `take` |
 //! | What does a resync copy of a directory? | `files/resync/source.rs` | `copy` |
 //! | What does a resync copy of a disk? | `blocks/source/copying.rs` | `next_read` |
+//! | What must a refresh of the frozen copy visit? | `frozen/tracking.rs` | `try_note` |
+//! | When is the frozen copy consistent? | `frozen/refresh.rs` | `advance` |
 
 pub mod blocks;
 pub mod driver;
 mod error;
 pub mod files;
+pub mod frozen;
 pub mod fs;
 pub mod verify;
 

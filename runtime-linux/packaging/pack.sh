@@ -157,7 +157,7 @@ Architecture: $architecture
 Maintainer: $MAINTAINER
 Installed-Size: $(du -sk --apparent-size usr | cut -f 1)
 Depends: libc6${glibc:+ (>= $glibc)}, libgcc-s1
-Recommends: systemd, iproute2, procps, ca-certificates
+Recommends: systemd, iproute2, procps, ca-certificates, restic
 Section: admin
 Priority: optional
 Description: $SUMMARY
@@ -183,7 +183,7 @@ Summary: $SUMMARY
 License: Apache-2.0
 Packager: $MAINTAINER
 Requires: coreutils, findutils, grep, sed, /usr/bin/awk, /usr/bin/umount
-Recommends: systemd, iproute, procps-ng, util-linux, ca-certificates
+Recommends: systemd, iproute, procps-ng, util-linux, ca-certificates, restic
 %description
 $DESCRIPTION
 %install

@@ -3,6 +3,7 @@
 pub mod bandwidth;
 pub mod block;
 pub mod dialer;
+pub mod frozen;
 pub mod helper;
 pub mod idle;
 pub mod link;

@@ -94,7 +94,8 @@ pub(crate) fn recipe(mutant: Mutant) -> PlanRecipe {
 fn by_seed() -> impl Iterator<Item = &'static Mutant> {
     // The bugs in directory replication are tested in `files.rs`, and those in membership changes
     // in `layouts.rs`.
-    let is_elsewhere = |name: &str| name.starts_with("File") || name.starts_with("Layout");
+    let is_elsewhere =
+        |name: &str| ["File", "Frozen", "Layout"].iter().any(|it| name.starts_with(it));
     Mutant::ALL.iter().filter(move |mutant| !by_scenario(mutant) && !is_elsewhere(mutant.name()))
 }
 

@@ -7,7 +7,7 @@ use havre_core::mutant::{self, Mutant};
 use havre_sim::{
     command::directories::run_script,
     files::{
-        FileRunOptions, run,
+        FileFault, FileRunOptions, FileRunTally, run,
         script::{FileScript, FileStep, PairAction},
         search::{FileSearch, FileSearchTally, drawn},
     },
@@ -83,6 +83,32 @@ fn long_scripts_with_power_cuts_end_in_equal_copies() {
     assert!(tally.operations > 5_000, "{tally:?}");
 }
 
+fn with_backups(seed: u64) -> Result<FileRunTally, FileFault> {
+    let options = FileRunOptions { seed, judges_every_step: false, ..Default::default() };
+    run(&drawn(seed), FileRunOptions { makes_backups: true, ..options })
+}
+
+#[test]
+fn frozen_copies_hold_one_moment_and_restores_leave_no_mixture() {
+    let frozen_copies = (1..=150).map(|seed| match with_backups(seed) {
+        Ok(tally) => tally.frozen_copies,
+        Err(fault) => panic!("{fault}: havre-sim files fuzz --backups --first-seed {seed}"),
+    });
+    assert!(frozen_copies.sum::<u32>() > 300);
+}
+
+#[test]
+fn each_planted_bug_of_the_frozen_copy_is_found_by_a_seed() {
+    for planted in Mutant::ALL.iter().filter(|mutant| mutant.name().starts_with("Frozen")) {
+        mutant::select(Some(*planted));
+        let found = (1..=5_000).find_map(|seed| Some((seed, with_backups(seed).err()?)));
+        mutant::select(None);
+        let (seed, fault) = found.unwrap_or_else(|| panic!("{} is not found", planted.name()));
+        assert!(with_backups(seed).is_ok(), "seed {seed} fails without a planted bug");
+        println!("{}: seed {seed}: {fault}", planted.name());
+    }
+}
+
 /// A peer with protocol version 2 cannot preserve hard links, so these scripts use no hard links.
 #[test]
 fn a_peer_with_an_older_protocol_gets_equal_copies_of_files_without_hard_links() {
@@ -91,7 +117,8 @@ fn a_peer_with_an_older_protocol_gets_equal_copies_of_files_without_hard_links()
         let links = |step: &FileStep| matches!(step, FileStep::Between(PairAction::Link, ..));
         let steps = drawn(seed).0.into_iter().filter(|step| !links(step));
         let script = FileScript(start.0.iter().cloned().chain(steps).collect());
-        let ended = run(&script, FileRunOptions { seed, protocol: 2, judges_every_step: false });
+        let options = FileRunOptions { seed, judges_every_step: false, ..Default::default() };
+        let ended = run(&script, FileRunOptions { protocol: 2, ..options });
         assert!(ended.is_ok(), "seed {seed}: {ended:?}");
     }
 }

@@ -48,7 +48,7 @@ fn state_lists_resources_the_rule_and_the_restart_limit() {
     let mut node = samples::node_status(&[]);
     node.modules.push(module());
     let snapshot = NodeSnapshot::of(Instant::from_millis(70_000), node);
-    let text = state::text_of(&snapshot, &[], true, false);
+    let text = state::text_of(&snapshot, &[], &[].into(), true, false);
     for part in [
         "resource       custom.disk has been down for 60 s (3 % free); on the other node it is \
          up\n",
@@ -60,7 +60,7 @@ fn state_lists_resources_the_rule_and_the_restart_limit() {
     ] {
         assert!(text.contains(part), "{part:?} is missing in:\n{text}");
     }
-    let short = state::text_of(&snapshot, &[], false, false);
+    let short = state::text_of(&snapshot, &[], &[].into(), false, false);
     assert!(!short.contains("resource") && short.contains("switched off   errd"), "{short}");
 }
 

@@ -165,7 +165,7 @@ mod tests {
             groups: vec![group(Some("web"), &counted), group(None, &[("denied", 0)])],
         };
         snapshot.filters.insert("web".to_owned(), vec![filter]);
-        let text = text_of(&snapshot, &[], true, false);
+        let text = text_of(&snapshot, &[], &[].into(), true, false);
         for part in [
             "web              UP Ready\n",
             "  share          web 127/256 49%, 2 not taken yet: another node must release them \

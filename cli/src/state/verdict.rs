@@ -1,9 +1,12 @@
 //! The part of `havre state` that shows the *verdict*, which says whether a module would survive a
 //! failure now. The console and the alarms use the same sentences.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
-use havre_console::access::changes::{AccessSummary, PATH as ACCESS_PATH};
+use havre_console::{
+    access::changes::{AccessSummary, PATH as ACCESS_PATH},
+    backup::BackupSummary,
+};
 use havre_runtime::api::{ModuleVerdict, NodeSnapshot, client::AdminClient};
 
 use super::line;
@@ -15,6 +18,12 @@ const VERDICT_LIMIT: Duration = Duration::from_secs(2);
 /// release never provide any.
 pub(super) async fn fetch(client: &AdminClient) -> Vec<ModuleVerdict> {
     let answer = tokio::time::timeout(VERDICT_LIMIT, client.verdicts()).await;
+    answer.ok().and_then(Result::ok).unwrap_or_default()
+}
+
+/// Fetches what is known about the restore points. Daemons of an earlier release provide nothing.
+pub(super) async fn backups(client: &AdminClient) -> BTreeMap<String, BackupSummary> {
+    let answer = tokio::time::timeout(VERDICT_LIMIT, crate::backup::summaries(client)).await;
     answer.ok().and_then(Result::ok).unwrap_or_default()
 }
 

@@ -93,7 +93,7 @@ impl AlarmMessage {
         format!("[{}] {}", self.cluster, self.title)
     }
 
-    fn new(console: &Console, l: Language, title: &str, mut lines: Vec<String>) -> Self {
+    pub(super) fn new(console: &Console, l: Language, title: &str, mut lines: Vec<String>) -> Self {
         let (node, time_ms) = (console.own_name().to_owned(), now_ms());
         lines.push(words::seen_by(l, &node, utc(time_ms)));
         lines.extend(console.ports.console.map(|_| access::url_of(console, &node)));

@@ -10,6 +10,7 @@ use tokio::{
 };
 
 use super::{
+    backups::BackupFilter,
     changes::{AlarmLevel, AlarmNeed, ChangeFilter},
     channel, courier,
     dangers::DangerFilter,
@@ -43,7 +44,7 @@ pub(super) fn reported_key(module: &str) -> String {
 pub(crate) async fn keep(console: Arc<Console>) {
     let mut modules: BTreeMap<String, Watched> = BTreeMap::new();
     let mut couriers: BTreeMap<String, JoinHandle<()>> = BTreeMap::new();
-    let mut dangers = DangerFilter::default();
+    let (mut dangers, mut backups) = (DangerFilter::default(), BackupFilter::default());
     tokio::spawn(heartbeat::keep(Arc::clone(&console)));
     let mut settings = console.shared.changes();
     loop {
@@ -64,6 +65,7 @@ pub(crate) async fn keep(console: Arc<Console>) {
             watched.poll(&console, &cluster_status, module).await;
         }
         dangers.poll(&console, &cluster_status);
+        backups.poll(&console, &cluster_status);
         couriers.retain(|_, courier| !courier.is_finished());
         for name in receivers.keys().filter(|name| courier::next(&console, name).is_some()) {
             let start = || tokio::spawn(courier::work(Arc::clone(&console), name.clone()));

@@ -15,7 +15,7 @@ use super::{
     words,
 };
 use crate::{
-    card,
+    backup, card,
     cluster_status::{ClusterStatus, sentences},
     context::Console,
     settings::{claim::HeldClaims, refusal::SettingsRefusal},
@@ -54,6 +54,8 @@ pub(super) fn new_record(console: &Console, caller: &Caller, name: &str) -> Opti
     let module = status.module(name)?;
     let primary = module.verdict.serving.first().or(module.members.first())?;
     let step = |kind| DrillStep { kind, result: DrillStepResult::Pending, outage_ms: None };
+    let has_points = backup::summary(console, name).plan.is_some();
+    let kinds = DrillStepKind::ALL.into_iter();
     Some(DrillRecord {
         by: caller.0.clone(),
         runner: console.own_name().to_owned(),
@@ -61,7 +63,10 @@ pub(super) fn new_record(console: &Console, caller: &Caller, name: &str) -> Opti
         secondary: module.members.iter().find(|node| *node != primary)?.clone(),
         began_ms: now_ms(),
         ended_ms: None,
-        steps: DrillStepKind::ALL.map(step).into(),
+        steps: kinds
+            .filter(|it| has_points || *it != DrillStepKind::RestorePoint)
+            .map(step)
+            .collect(),
     })
 }
 

@@ -30,6 +30,7 @@ use super::{
 };
 use crate::{
     alarms::{self, api::AlarmTestResult},
+    backup::{self, BackupJobStatus, BackupRequest, BackupTask},
     cluster_status::sentences,
     context::Console,
     words::Language,
@@ -127,7 +128,8 @@ impl<'a> RunningDrill<'a> {
 
     async fn step(&mut self, kind: DrillStepKind, options: DrillOptions) -> Result<StepEnd> {
         use DrillStepKind::{
-            Alarms, Begin, Checkers, End, Isolate, Kill, SwitchBack, SwitchOver, Verify,
+            Alarms, Begin, Checkers, End, Isolate, Kill, RestorePoint, SwitchBack, SwitchOver,
+            Verify,
         };
         let (primary, secondary) = (self.record.primary.clone(), self.record.secondary.clone());
         let is_wanted = match kind {
@@ -142,6 +144,7 @@ impl<'a> RunningDrill<'a> {
             _ if self.record.has_failed() => Ok(StepEnd::NotTried(DrillOmission::EarlierFailure)),
             Begin => self.await_protection().await,
             Verify => self.verify(&primary).await,
+            RestorePoint => self.prove_restore_point().await,
             SwitchOver => self.switch(&primary, &secondary).await,
             Checkers => self.checkers(&secondary).await,
             SwitchBack => self.switch_back(&secondary, &primary).await,
@@ -232,6 +235,29 @@ impl<'a> RunningDrill<'a> {
             }
             ensure!(begun.elapsed() < VERIFY_LIMIT, "the verification has not ended in 24 h");
             sleep(POLL * 4).await;
+        }
+    }
+
+    async fn prove_restore_point(&self) -> Result<StepEnd> {
+        let (request, begun) =
+            (BackupRequest { repository: None, task: BackupTask::Proof }, Instant::now());
+        let node = loop {
+            match backup::begin(self.console, self.caller, self.name, request.clone()).await {
+                // A scheduled point may be under way.
+                Err(why) if begun.elapsed() < STEP_LIMIT && backup::is_busy(&why) => {
+                    sleep(POLL * 10).await;
+                }
+                node => break node?,
+            }
+        };
+        loop {
+            let job: Option<BackupJobStatus> =
+                self.client(&node).get(&backup::api::job_path(self.name)).await?;
+            let job = job.with_context(|| format!("the daemon of {node} was restarted"))?;
+            if !job.running {
+                return job.failure.map_or(Ok(StepEnd::Passed), |why| bail!(why));
+            }
+            sleep(POLL * 2).await;
         }
     }
 

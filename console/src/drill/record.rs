@@ -35,6 +35,8 @@ pub enum DrillStepKind {
     /// The mirror is protected at the beginning.
     Begin,
     Verify,
+    /// A new restore point is read back. The step exists only if restore points are scheduled.
+    RestorePoint,
     SwitchOver,
     Checkers,
     SwitchBack,
@@ -95,9 +97,10 @@ pub struct DrillRecord {
 }
 
 impl DrillStepKind {
-    pub(super) const ALL: [Self; 9] = [
+    pub(super) const ALL: [Self; 10] = [
         Self::Begin,
         Self::Verify,
+        Self::RestorePoint,
         Self::SwitchOver,
         Self::Checkers,
         Self::SwitchBack,

@@ -11,6 +11,7 @@ pub(super) fn step(l: Language, drill: &DrillRecord, kind: DrillStepKind) -> Str
     match kind {
         DrillStepKind::Begin => is_protected(l),
         DrillStepKind::Verify => verify(l),
+        DrillStepKind::RestorePoint => restore_point(l),
         DrillStepKind::SwitchOver => switch_over(l, secondary),
         DrillStepKind::Checkers => checkers(l, secondary),
         DrillStepKind::SwitchBack => switch_back(l, primary),
@@ -104,6 +105,11 @@ words! {
         "Les contrôles sont désactivés. Terminez d’abord la maintenance."
         "Die Prüfungen sind abgeschaltet. Beenden Sie zuerst die Wartung."
         "Las comprobaciones están desactivadas. Termine primero el mantenimiento.";
+    restore_point()
+        "Make a restore point, read it back and compare it"
+        "Créer un point de restauration, le relire et le comparer"
+        "Einen Wiederherstellungspunkt erstellen, zurücklesen und vergleichen"
+        "Crear un punto de restauración, releerlo y compararlo";
     tried_heading() "What was tried" "Ce qui a été testé" "Was getestet wurde" "Qué se probó";
     not_tried_heading()
         "What was not tried" "Ce qui n’a pas été testé"

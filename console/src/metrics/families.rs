@@ -50,6 +50,10 @@ families! {
     FarmShare = havre_farm_share_ratio(module, group) "This node's share of the clients.";
     FarmMembers = havre_farm_sharing_members(module) "Members that share the load.";
     FarmConnections = havre_farm_connections(module) "Connections on this node at the last count.";
+    RestorePoint = havre_restore_point_timestamp_seconds(module)
+        "The time of the newest restore point; absent if there is none.";
+    BackupFails = havre_restore_points_failing(module)
+        "Whether the last attempt has failed, or three scheduled points were missed.";
     CertificateEnd = havre_certificate_end_timestamp_seconds(certificate)
         "When this node's cluster certificate or console certificate expires.";
     AlarmsSent = havre_alarms_sent_total(receiver) "Alarms that this node has sent.";

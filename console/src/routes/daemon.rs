@@ -9,7 +9,11 @@ use havre_runtime::{
         routes::{self, checks, quarantine, verification},
     },
     packages::setup::SetupReport,
-    volume::{quarantine::QuarantineReport, verification::VerificationReport},
+    volume::{
+        frozen::{FrozenRequest, FrozenState},
+        quarantine::QuarantineReport,
+        verification::VerificationReport,
+    },
 };
 
 use super::ApiOperation;
@@ -57,6 +61,11 @@ pub(super) fn operations() -> Vec<ApiOperation> {
         )
         .query::<verification::VerificationQuery>()
         .answers::<()>(),
+        get("/api/v1/modules/{name}/frozen", "The state of the frozen copy for backups.")
+            .answers::<FrozenState>(),
+        post("/api/v1/modules/{name}/frozen", "Refreshes the frozen copy.")
+            .takes::<FrozenRequest>()
+            .answers::<()>(),
         post("/api/v1/reload", "Reloads the active modules."),
         get("/api/v1/configurations", "The installed modules.").answers::<Vec<InstalledEntry>>(),
         post("/api/v1/configurations/{name}/stage", "Checks and stores a package.")
@@ -80,6 +89,7 @@ mod tests {
         let sources = [
             include_str!("../../../runtime/src/api/routes.rs"),
             include_str!("../../../runtime/src/api/routes/checks.rs"),
+            include_str!("../../../runtime/src/api/routes/frozen.rs"),
             include_str!("../../../runtime/src/api/routes/quarantine.rs"),
             include_str!("../../../runtime/src/api/routes/verification.rs"),
             include_str!("../../../runtime/src/api/configuration.rs"),

@@ -109,9 +109,9 @@ pub struct LinkTiming {
 }
 
 impl LinkTiming {
-    /// Returns the interval at which a mirror sends heartbeats. It is `pulse`, but at most a quarter
-    /// of the timeout and at most 3 s. The primary's lease must outlast two intervals, because a
-    /// heartbeat is confirmed only by the peer's next heartbeat.
+    /// Returns the interval at which a mirror sends heartbeats. It is `pulse`, but at most a
+    /// quarter of the timeout and at most 3 s. The primary's lease must outlast two intervals,
+    /// because a heartbeat is confirmed only by the peer's next heartbeat.
     pub fn mirror_pulse(self) -> Duration {
         self.pulse.min(self.timeout / 4).min(Duration::from_secs(3))
     }

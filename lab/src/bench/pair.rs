@@ -62,7 +62,8 @@ struct PairArguments {
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
     /// The heartbeat timeout in milliseconds. Heartbeats are sent ten times as often.
-    #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u64).range(100..=30_000))]
+    #[arg(long, default_value_t = 1000)]
+    #[arg(value_parser = clap::value_parser!(u64).range(100..=30_000))]
     timeout: u64,
     /// How long the parts `idle` and `hogs` take.
     #[arg(long, default_value = "60", value_parser = seconds)]

@@ -61,6 +61,11 @@ impl BlockLedger {
         self.acknowledged.fetch_add(1, SeqCst);
     }
 
+    /// Returns a ledger of the blocks that have been acknowledged so far.
+    pub(crate) fn fork(&self) -> Self {
+        Self { safe: Mutex::new(self.safe.lock().expect("no panic").clone()), ..Self::default() }
+    }
+
     pub(crate) fn acknowledged(&self) -> u64 {
         self.acknowledged.load(SeqCst)
     }

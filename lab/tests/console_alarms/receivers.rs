@@ -15,7 +15,7 @@ use base64::{Engine, prelude::BASE64_STANDARD};
 use havre_lab::machines::Lab;
 use rustls::{ServerConfig, ServerConnection, StreamOwned, pki_types::PrivatePkcs8KeyDer};
 
-pub(super) const SECRET: &str = "s3cret";
+pub(crate) const SECRET: &str = "s3cret";
 /// The SMTP command that authenticates the user `havre` with [`SECRET`].
 const SIGN_IN: &str = "AUTH PLAIN AGhhdnJlAHMzY3JldA==";
 const TOKEN_REQUEST: &str = "grant_type=client_credentials&client_id=app&client_secret=s3cret&\
@@ -29,7 +29,7 @@ const POLL: Duration = Duration::from_millis(30);
 
 /// The protocols by which an alarm can arrive. The value of each variant is its standard port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Transport {
+pub(crate) enum Transport {
     Smtp = 25,
     Trap = 162,
     Https = 443,
@@ -37,13 +37,13 @@ pub(super) enum Transport {
     Starttls = 587,
 }
 
-pub(super) struct Receivers {
-    pub(super) address: Ipv4Addr,
+pub(crate) struct Receivers {
+    pub(crate) address: Ipv4Addr,
     /// The servers' certificate, in PEM format.
-    pub(super) certificate: String,
+    pub(crate) certificate: String,
     /// If this is set, port 25 bans the next node that connects, and the mailbox `paul` rejects
     /// mail.
-    pub(super) bans: AtomicBool,
+    pub(crate) bans: AtomicBool,
     banned: Mutex<Option<std::net::IpAddr>>,
     tls: Arc<ServerConfig>,
     got: Mutex<Vec<(Transport, String)>>,
@@ -51,7 +51,7 @@ pub(super) struct Receivers {
 
 impl Receivers {
     /// Starts the servers in the client network. They stop when the returned value is dropped.
-    pub(super) fn start(lab: &Lab) -> Arc<Self> {
+    pub(crate) fn start(lab: &Lab) -> Arc<Self> {
         let [a, b, c, _] = Lab::machine_v4(0, 0).octets();
         let this = Self::new(Ipv4Addr::new(a, b, c, 254));
         lab.as_client(|| this.listen());
@@ -59,7 +59,7 @@ impl Receivers {
     }
 
     /// Like [`Self::start`], but the servers listen on the loopback interface of both nodes.
-    pub(super) fn start_on_loopback(lab: &Lab) -> Arc<Self> {
+    pub(crate) fn start_on_loopback(lab: &Lab) -> Arc<Self> {
         let this = Self::new(Ipv4Addr::LOCALHOST);
         for node in 0..2 {
             lab.machine(node).in_network(|| this.listen());
@@ -101,7 +101,7 @@ impl Receivers {
     }
 
     /// Returns the messages that arrived by `transport` and contain `text`.
-    pub(super) fn got(&self, transport: Transport, text: &str) -> Vec<String> {
+    pub(crate) fn got(&self, transport: Transport, text: &str) -> Vec<String> {
         let all = self.got.lock().expect("no panic");
         all.iter()
             .filter(|one| one.0 == transport && one.1.contains(text))

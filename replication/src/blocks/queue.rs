@@ -6,15 +6,25 @@
 //! The queue also schedules the renewal of the images' labels. A label identifies a copy of the
 //! data, and contains a counter called the *edition*. Each renewal increments the edition, so an
 //! old edition reveals that an image was restored from a backup.
+//!
+//! Jobs begin in order. Whenever no write is running, the images are therefore at one position of
+//! the stream, which is what the frozen copy needs.
 
-use std::{collections::VecDeque, time::Duration};
+use std::{collections::VecDeque, ops::Range, time::Duration};
 
-use havre_core::time::Instant;
+use havre_core::{machine::earliest, replication::record::Location, time::Instant};
 
 use super::{
-    BlockBuffer, DiskExtent, DiskJob, DiskWork,
+    BlockBuffer, DiskExtent, DiskJob, DiskWork, HEADER_BYTES, IMAGE_NAME,
     work::{ChangedPart, JobPurpose},
 };
+use crate::frozen::{
+    changes::{ChangedEntry, NewChange},
+    refresh::{CopyRefresh, LiveData},
+};
+
+#[cfg(test)]
+mod tests;
 
 /// The initial capacity of the queue. It is enough for the jobs of all requests, resync reads and
 /// updates of dirty regions together.
@@ -33,6 +43,10 @@ pub struct JobQueue {
     /// the next write. Without that renewal, a backup from the idle time would lack that write but
     /// still have the current edition.
     is_paused: bool,
+    pub refresh: CopyRefresh,
+    /// The number of waiting jobs that are older than the hold. They may have been acknowledged,
+    /// so the frozen copy must contain them.
+    backlog: usize,
 }
 
 impl JobQueue {
@@ -46,6 +60,8 @@ impl JobQueue {
             edition_at: Instant::ZERO,
             is_changed: false,
             is_paused: true,
+            refresh: CopyRefresh::default(),
+            backlog: 0,
         }
     }
 
@@ -80,9 +96,13 @@ impl JobQueue {
                 self.push_work(JobPurpose::Upkeep, work);
             }
         }
-        let is_free =
-            |job: &mut DiskJob| !self.running.iter().any(|it| it.meets(job.work.changes()));
+        let is_held = self.refresh.holds() && self.backlog == 0;
+        let is_free = |job: &mut DiskJob| match job.work.changes() {
+            ChangedPart::Blocks(_) if is_held => false,
+            part => !self.running.iter().any(|it| it.meets(part)),
+        };
         let job = self.waiting.pop_front_if(is_free)?;
+        self.backlog = self.backlog.saturating_sub(1);
         self.running.push(job.work.changes());
         self.is_changed |= matches!(job.work.changes(), ChangedPart::Blocks(_));
         Some(job)
@@ -96,6 +116,37 @@ impl JobQueue {
     pub(super) fn ended(&mut self, work: &DiskWork) {
         let index = self.running.iter().position(|part| *part == work.changes());
         self.running.swap_remove(index.expect("the job is running"));
+        match *work {
+            DiskWork::Write(extent) | DiskWork::Zero(extent) => {
+                self.note(extent.disk, HEADER_BYTES + extent.offset..HEADER_BYTES + extent.end());
+            }
+            // A resync may change the size of a disk.
+            DiskWork::Digest { region, shape: Some(_) }
+            | DiskWork::Survey { region, shape: Some(_) } => {
+                self.note(region.disk, 0..HEADER_BYTES)
+            }
+            _ => {}
+        }
+    }
+
+    fn note(&mut self, disk: u8, range: Range<u64>) {
+        if self.refresh.changes.wants_changes() {
+            let image = ChangedEntry::Named(Location::new(disk, IMAGE_NAME));
+            self.refresh.changes.note(image, NewChange::Bytes(range));
+        }
+    }
+
+    /// Returns the state of the images, for the refresh of the frozen copy.
+    pub fn live_data(&mut self, is_consistent: bool) -> LiveData {
+        if !self.refresh.holds() {
+            self.backlog = self.waiting.len();
+        }
+        let writes = self.running.iter().any(|part| matches!(part, ChangedPart::Blocks(_)));
+        match is_consistent {
+            false => LiveData::Inconsistent,
+            true if writes || self.backlog > 0 => LiveData::Changing,
+            true => LiveData::Quiet,
+        }
     }
 
     /// Returns the jobs that have not begun.
@@ -103,7 +154,7 @@ impl JobQueue {
         self.waiting.iter()
     }
 
-    pub const fn deadline(&self) -> Instant {
-        self.edition_at
+    pub fn deadline(&self) -> Instant {
+        earliest(self.refresh.deadline(), Some(self.edition_at)).unwrap_or(self.edition_at)
     }
 }

@@ -14,7 +14,7 @@ use havre_core::{
         StoreFailure,
         intent::DirtyRegionId,
         stream::{ItemKey, StreamElement, ToSource, ToTarget},
-        target::{ReplicationTarget, TargetInput},
+        target::{ReplicationTarget, TargetInput, TargetState},
     },
     time::Instant,
 };
@@ -79,6 +79,12 @@ impl<H: BlockTargetHost> BlockTarget<H> {
 
     pub const fn machine(&self) -> &ReplicationTarget {
         &self.state.machine
+    }
+
+    /// Returns whether the images hold everything that the source has acknowledged, once the
+    /// waiting jobs are done.
+    pub fn is_following(&self) -> bool {
+        self.state.machine.state() == TargetState::Following
     }
 
     pub fn deadline(&self) -> Option<Instant> {

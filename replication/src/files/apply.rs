@@ -23,12 +23,17 @@ use havre_core::{
 };
 
 use super::{
+    bindings::root_of,
     directories::ReplicatedDirectories,
     dirty_set::{DirtySet, OwnDirtyRegion},
     removal,
 };
 use crate::{
     ReplicationError,
+    frozen::{
+        changes::{ChangedEntry, FrozenChanges},
+        tracking::OpenNames,
+    },
     fs::{EntryOf, FileHandle, Handle, ITSELF, InodeKind, NewEntry, OpenFor, found},
 };
 
@@ -60,6 +65,7 @@ pub struct ChangeApplier {
     /// folder (the stash) and closed to save file descriptors. The value is the number of the
     /// file's replicated directory.
     stashed: HashMap<FileId, u8>,
+    names: OpenNames,
     open_max: usize,
     leftovers: Vec<Location>,
 }
@@ -74,6 +80,7 @@ impl ChangeApplier {
             places,
             files: HashMap::new(),
             stashed: HashMap::new(),
+            names: OpenNames::default(),
             open_max,
             leftovers: Vec::new(),
         }
@@ -82,6 +89,7 @@ impl ChangeApplier {
     /// Drops every binding. It is called when a new connection begins.
     pub fn unbind_all(&mut self) {
         self.files.clear();
+        self.names = OpenNames::default();
         if !std::mem::take(&mut self.stashed).is_empty() {
             self.places.roots().for_each(|root| root.drop_stashed(None));
         }
@@ -112,9 +120,24 @@ impl ChangeApplier {
         dirty.persist_own(trees, OwnDirtyRegion::Leftover)
     }
 
+    /// Notes for the frozen copy what a change is about to do.
+    pub(super) fn note(&self, changes: &mut FrozenChanges, change: &ReplicatedChange) {
+        changes.note_operation(&self.places, change, &mut |id| {
+            let Some(file) = self.file(id)? else { return Ok(None) };
+            let is_replicated = |name: &&Location| !self.places.excludes_as(name, || false);
+            if let Some(name) = self.names.of(id).filter(is_replicated) {
+                return Ok(Some(ChangedEntry::Named(name.clone())));
+            }
+            let status = file.status(ITSELF)?;
+            let entry = ChangedEntry::Inode { root: root_of(id), inode: status.identity.inode };
+            Ok((status.links > 0).then_some(entry))
+        });
+    }
+
     /// Applies one change. If the change is a write, `payload` holds its data.
     pub fn apply(&mut self, change: &ReplicatedChange, payload: &[u8]) -> Result<(), ApplyError> {
         let done = self.perform(change, payload);
+        self.names.follow(change);
         done.map_err(|source| ApplyError { what: describe(change), source })
     }
 

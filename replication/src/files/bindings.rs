@@ -20,6 +20,11 @@ pub const fn global(root: u8, id: FileId) -> FileId {
     FileId(id.0 | (root as u64) << ROOT_SHIFT)
 }
 
+/// Returns the replicated directory of a file's id in the stream.
+pub(super) const fn root_of(id: FileId) -> u8 {
+    (id.0 >> ROOT_SHIFT) as u8
+}
+
 /// Converts every file id in a change to its id in the stream. If the change sets attributes by
 /// path and `place` is given, the path is replaced with `place`.
 pub(super) fn for_stream(change: &mut ReplicatedChange, root: u8, place: Option<&Location>) {

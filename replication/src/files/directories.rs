@@ -52,6 +52,18 @@ impl ReplicatedDirectories {
         Self { geometry, ..self }
     }
 
+    /// Returns one of the directories alone. It has the number 0 in the result.
+    pub(crate) fn only(&self, root: u8) -> io::Result<Self> {
+        let root = self.roots.get(usize::from(root)).ok_or(io::ErrorKind::NotFound)?;
+        Ok(Self { roots: vec![root.clone()], geometry: self.geometry, parents: VecDeque::new() })
+    }
+
+    /// Returns the same exclusions for another directory, which takes the place of the first.
+    pub(crate) fn moved_to(mut self, dir: Handle) -> Self {
+        self.roots[0].dir = dir;
+        self
+    }
+
     pub const fn geometry(&self) -> FileGeometry {
         self.geometry
     }

@@ -2,6 +2,8 @@
 //! determines what each change makes dirty, what is sent to the target (the secondary), and what a
 //! resync must copy. The front end, such as FUSE, applies the changes.
 
+use std::io::ErrorKind;
+
 use havre_core::replication::{
     intent::{DirtyRegionId, DirtyRegionSet},
     item::DirtyItem,
@@ -20,13 +22,17 @@ use super::{
     operation::{ApplicationFiles, FileOperation},
     selection::{DirtySelection, SelectionContext},
 };
-use crate::ReplicationError;
+use crate::{
+    ReplicationError,
+    frozen::{changes::ChangedEntry, refresh::CopyRefresh},
+};
 
 pub struct FileSource {
     pub places: ReplicatedDirectories,
     pub dirty: DirtySet,
     pub encoder: ChangeEncoder,
     pub history: DirtyChanges,
+    pub refresh: CopyRefresh,
     selection: DirtySelection,
     links: LinkIndex,
     new_names: NewNames,
@@ -53,6 +59,7 @@ impl FileSource {
             places,
             dirty,
             encoder: ChangeEncoder::default(),
+            refresh: CopyRefresh::default(),
             selection: DirtySelection::default(),
             links: LinkIndex::default(),
             new_names: NewNames::default(),
@@ -97,15 +104,34 @@ impl FileSource {
         SourceRequest { kind, bytes, dirty_regions, commutes }
     }
 
-    /// Prepares the encoding of an operation. If the state machine is sending changes to the
-    /// target, call this immediately before the operation is applied.
-    pub fn before_shipped_change(
+    /// Notes an operation for the frozen copy, and prepares its encoding. Call this immediately
+    /// before the operation is applied.
+    pub fn before_change(
         &mut self,
+        machine: &ReplicationSource,
         ticket: RequestTicket,
         operation: FileOperation<'_>,
         files: &mut dyn ApplicationFiles,
     ) {
-        self.encoder.before(ticket, operation, files, &mut self.links, &self.places);
+        let mut find = |id| {
+            let known = files.location(id);
+            let known_links = u32::from(known.is_some());
+            match known.filter(|name| !self.places.excludes_as(name, || false)) {
+                Some(name) => Ok(Some(ChangedEntry::Named(name))),
+                None if files.links(id) <= known_links => Ok(None),
+                None => {
+                    let file =
+                        operation.file.filter(|it| it.id == id).ok_or(ErrorKind::NotFound)?;
+                    Ok(Some(ChangedEntry::Inode { root: operation.root, inode: file.inode }))
+                }
+            }
+        };
+        for change in operation.changes {
+            self.refresh.changes.note_operation(&self.places, change, &mut find);
+        }
+        if machine.ships() {
+            self.encoder.before(ticket, operation, files, &mut self.links, &self.places);
+        }
     }
 
     /// Records an applied operation. Call this before the result is reported to the state machine.
@@ -133,6 +159,7 @@ impl FileSource {
     pub fn changed_by_others(&mut self) {
         self.links = LinkIndex::default();
         self.places.forget_parents();
+        self.refresh.changes.note_everything();
     }
 
     /// Forgets a file that the application has closed for the last time.

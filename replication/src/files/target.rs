@@ -14,12 +14,13 @@ use havre_core::replication::{
 use super::{
     apply::ChangeApplier, dirty_set::DirtySet, resync::ResyncTarget, unflushed::UnflushedChanges,
 };
-use crate::{ReplicationError, fs::Handle};
+use crate::{ReplicationError, frozen::refresh::CopyRefresh, fs::Handle};
 
 pub struct FileTarget {
     pub dirty: DirtySet,
     pub applier: ChangeApplier,
     pub resync: ResyncTarget,
+    pub refresh: CopyRefresh,
     /// Dirty regions that the source has sent. They must be durable on this node before the next
     /// element is applied.
     unsaved: Vec<DirtyRegionId>,
@@ -55,8 +56,8 @@ pub struct UnflushedFile {
 
 impl FileTarget {
     pub fn new(dirty: DirtySet, applier: ChangeApplier) -> Self {
-        let (resync, unsaved, unflushed) = Default::default();
-        Self { dirty, applier, resync, unsaved, unflushed }
+        let (resync, refresh, unsaved, unflushed) = Default::default();
+        Self { dirty, applier, resync, refresh, unsaved, unflushed }
     }
 
     fn dirty_regions_of(&mut self, items: &[ItemKey]) -> Vec<DirtyRegionId> {
@@ -122,6 +123,7 @@ impl FileTarget {
             StreamElement::Change { change, .. } => self.apply(change, payload).map(|()| None),
             StreamElement::Item { item, body } => {
                 self.unflushed.everything = true;
+                self.refresh.changes.note_everything();
                 let step = ResyncStep::decode(body).map_err(|error| error.to_string())?;
                 let answer =
                     self.resync.step(self.applier.places(), &mut self.dirty, &step, payload);
@@ -144,6 +146,7 @@ impl FileTarget {
         let ReplicatedChange::Write { id, offset, .. } = change else { return None };
         let file = self.applier.file(id).ok().flatten().filter(|_| used == bytes.len())?;
         self.unflushed.note(&change);
+        self.applier.note(&mut self.refresh.changes, &change);
         Some((file, offset))
     }
 
@@ -152,6 +155,7 @@ impl FileTarget {
             let (change, used) = ReplicatedChange::decode(bytes).map_err(|it| it.to_string())?;
             bytes = &bytes[used..];
             self.unflushed.note(&change);
+            self.applier.note(&mut self.refresh.changes, &change);
             let payload = if change.payload_len() > 0 { payload } else { &[] };
             self.applier.apply(&change, payload).map_err(|error| ElementFailure {
                 text: error.to_string(),

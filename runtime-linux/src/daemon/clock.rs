@@ -27,8 +27,8 @@ pub fn now() -> Instant {
     Instant::from_nanos(seconds * 1_000_000_000 + nanos)
 }
 
-/// Returns the time until the next multiple of `period`. Threads that sleep this long wake together,
-/// which costs less CPU time than waking one by one.
+/// Returns the time until the next multiple of `period`. Threads that sleep this long wake
+/// together, which costs less CPU time than waking one by one.
 pub fn until_next(period: std::time::Duration) -> std::time::Duration {
     let now = now();
     now.next_multiple_of(period).since(now)

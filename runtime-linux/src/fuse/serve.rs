@@ -2,7 +2,7 @@
 
 use std::mem::MaybeUninit;
 
-use havre_replication::files::exclusions::HOUSEKEEPING;
+use havre_replication::{files::exclusions::HOUSEKEEPING, frozen::folder::FROZEN};
 use havre_runtime::system::storage::PROBE_FILE;
 use rustix::{
     fs::{OFlags, RawDir, SeekFrom, Statx},
@@ -111,6 +111,9 @@ impl ServedFiles {
             self.put_entry(node, about);
             return Ok(());
         }
+        if name == FROZEN && self.is_housekeeping(parent) {
+            return Err(Errno::ACCESS);
+        }
         match self.tree.stat_child(parent, name) {
             Ok(about) => {
                 let node = self.tree.learn(parent, name, &about)?;
@@ -152,6 +155,10 @@ impl ServedFiles {
             let (Ok(node), Ok(times)) = (reader.u64(), reader.u64()) else { return };
             self.forget(node, times);
         }
+    }
+
+    fn is_housekeeping(&self, node: u64) -> bool {
+        self.tree.location(node).is_some_and(|place| *place.path == *HOUSEKEEPING)
     }
 
     fn read_link(&mut self, node: u64) -> Result<(), Errno> {
@@ -196,10 +203,9 @@ impl ServedFiles {
             let entry = entry?;
             let name = entry.file_name().to_bytes();
             // Hide the disk probe file. It changes every few seconds, and backup programs report an
-            // error for a file that changes while they read it.
-            if name == PROBE_FILE.as_bytes()
-                && self.tree.location(node).is_some_and(|place| *place.path == *HOUSEKEEPING)
-            {
+            // error for a file that changes while they read it. Also hide the frozen copy, so that
+            // no program can change it.
+            if (name == PROBE_FILE.as_bytes() || name == FROZEN) && self.is_housekeeping(node) {
                 continue;
             }
             let fixed = DIRENT_BYTES + if plus { ENTRY_BYTES } else { 0 };

@@ -14,9 +14,14 @@ use rustix::{
     io::Errno,
 };
 
-use super::origin::FileOrigin;
+use super::{origin::FileOrigin, volume::fs::root_handle};
 
-pub const SYSTEM: BlockSystem = BlockSystem { open, clock: crate::daemon::clock::now, free_bytes };
+pub const SYSTEM: BlockSystem = BlockSystem {
+    open,
+    clock: crate::daemon::clock::now,
+    free_bytes,
+    open_folder: Some(root_handle),
+};
 
 fn free_bytes(folder: &Path) -> Option<u64> {
     havre_runtime::volume::room::usable_bytes(&rustix::fs::statvfs(folder).ok()?)

@@ -7,11 +7,13 @@
 //! `havre_core::replication` decide what to mark as dirty, what to send and what to wait for.
 //! `havre_replication` decides what happens to files.
 
+pub mod backup;
 mod detached;
 mod direct;
 mod elsewhere;
 mod entries;
 mod error;
+mod frozen;
 pub mod fs;
 pub(super) mod handles;
 pub mod intent_log;

@@ -42,7 +42,8 @@ use crate::win32::{
     rights::{self, SecurityDescriptor},
 };
 
-pub const SYSTEM: BlockSystem = BlockSystem { open, clock: crate::daemon::clock::now, free_bytes };
+pub const SYSTEM: BlockSystem =
+    BlockSystem { open, clock: crate::daemon::clock::now, free_bytes, open_folder: None };
 
 fn free_bytes(folder: &Path) -> Option<u64> {
     crate::storage::disk::native::DriveRoom::at(folder).ok().map(|room| room.free)

@@ -7,6 +7,7 @@
 //! | `POST /api/v1/modules/NAME/resource`, `switch`, `class`, `loop` | see [`checks`] |
 //! | `/api/v1/modules/NAME/quarantine`, and below it | see [`quarantine`] |
 //! | `/api/v1/modules/NAME/verification` | see [`verification`] |
+//! | `/api/v1/modules/NAME/frozen` | see `frozen` |
 //! | `GET /api/v1/modules/NAME/log?count=&all=&events=&after=&before=&search=` | [`LogReply`] |
 //! | `GET /api/v1/modules/NAME/explain?client=&client_port=&to=&protocol=&port=` | `ExplainReply` |
 //! | `GET /api/v1/log?count=&all=` | [`LogReply`] with the node's own log |
@@ -23,6 +24,7 @@
 //! ([`super::remote`]), so a request is forwarded at most once.
 
 pub mod checks;
+mod frozen;
 pub mod quarantine;
 pub mod verification;
 
@@ -201,6 +203,7 @@ pub fn node_routes(api: Api) -> Router {
         .route("/api/v1/about", get(async || Json(NodeDescription::own())))
         .route("/api/v1/reload", post(reload))
         .merge(checks::routes())
+        .merge(frozen::routes())
         .merge(quarantine::routes())
         .merge(verification::routes())
         .merge(configuration::routes())

@@ -12,6 +12,7 @@
 mod access;
 mod disks;
 mod file;
+mod frozen;
 mod image;
 mod label;
 mod port;
@@ -32,14 +33,14 @@ mod workers;
 
 pub use havre_replication::blocks::{
     BLOCK_BYTES, BlockBuffer, BlockFault, BlockOperation, BlockRequest, DISKS_MAX, DiskExtent,
-    REQUESTS_MAX, TRANSFER_BYTES_MAX, ZERO_BYTES_MAX,
+    HEADER_BYTES, IMAGE_NAME, REQUESTS_MAX, TRANSFER_BYTES_MAX, ZERO_BYTES_MAX,
 };
 
 pub use self::{
     access::DiskAccess,
     file::{ImageFile, ImageOpener},
-    image::{DISK_BYTES_MAX, DiskImage, HEADER_BYTES},
+    image::{DISK_BYTES_MAX, DiskImage},
     port::PortKeeper,
-    settings::{BlockSettings, BlockSystem, IMAGE_NAME, image_paths},
+    settings::{BlockSettings, BlockSystem, image_paths},
     thread::BlockVolume,
 };

@@ -47,6 +47,9 @@ pub enum DirectoriesCommand {
         seeds: u64,
         #[arg(long, default_value_t = 1)]
         first_seed: u64,
+        /// Refresh the frozen copies during each script, and restore one at the end.
+        #[arg(long)]
+        backups: bool,
     },
 }
 
@@ -87,7 +90,13 @@ impl DirectoriesCommand {
             }
             return code;
         }
-        let mut search = FileSearch::new(FileRunOptions::default(), &mut report);
+        let makes_backups = matches!(self, Self::Fuzz { backups: true, .. });
+        let options = FileRunOptions {
+            makes_backups,
+            judges_every_step: !makes_backups,
+            ..Default::default()
+        };
+        let mut search = FileSearch::new(options, &mut report);
         match self {
             Self::Enumerate { part, parts, .. } if part >= parts => {
                 return usage("--part must be less than --parts");
@@ -95,7 +104,7 @@ impl DirectoriesCommand {
             Self::Enumerate { depth, parts, part } => {
                 search.enumerate(depth, part.into(), parts.into());
             }
-            Self::Fuzz { seeds, first_seed } => {
+            Self::Fuzz { seeds, first_seed, .. } => {
                 let mut seeds = first_seed..first_seed.saturating_add(seeds);
                 seeds.all(|seed| search.draw(seed));
             }
@@ -107,6 +116,9 @@ impl DirectoriesCommand {
             tally.runs,
             tally.operations
         );
+        if makes_backups {
+            outln!("{} frozen copies were complete and correct", tally.frozen_copies);
+        }
         code
     }
 }

@@ -407,6 +407,11 @@ impl FileHandle for SimulatedHandle {
         })
     }
 
+    fn sync_file_system(&self) -> io::Result<()> {
+        self.fs.sync_all();
+        Ok(())
+    }
+
     /// As on ext4, a sync commits all names and attributes, but only the data of this file.
     fn sync(&self) -> io::Result<()> {
         let state = &mut *self.fs.state();

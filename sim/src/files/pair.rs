@@ -31,6 +31,7 @@ use super::{
     tree::ComparedTree,
 };
 
+mod backups;
 mod node;
 mod primary;
 mod secondary;
@@ -51,11 +52,14 @@ pub struct FileRunOptions {
     /// every step, and `havre verify` runs on the copies. If `false`, the dirty sets are checked
     /// only before each `resync`.
     pub judges_every_step: bool,
+    /// If `true`, the nodes refresh their frozen copies during the script, and restore one of them
+    /// at the end.
+    pub makes_backups: bool,
 }
 
 impl Default for FileRunOptions {
     fn default() -> Self {
-        Self { seed: 1, protocol: STREAM_PROTOCOL, judges_every_step: true }
+        Self { seed: 1, protocol: STREAM_PROTOCOL, judges_every_step: true, makes_backups: false }
     }
 }
 
@@ -75,6 +79,12 @@ pub enum FileFault {
     NotVerified(String),
     /// A node mistook its own copy for a foreign copy, or mistook a backup for its current copy.
     LabelMisjudged,
+    /// A complete frozen copy does not hold the data of one moment.
+    FrozenCopyWrong(String),
+    /// A refresh of the frozen copy has held back the application or a takeover for too long.
+    HeldTooLong,
+    /// A restore has left data that could be served but are neither the former nor the restored.
+    ServesMixture(String),
 }
 
 impl fmt::Display for FileFault {
@@ -90,6 +100,9 @@ impl fmt::Display for FileFault {
             Self::LabelMisjudged => {
                 f.write_str("a label does not distinguish a copy from its backup")
             }
+            Self::FrozenCopyWrong(what) => write!(f, "the frozen copy is complete, but {what}"),
+            Self::HeldTooLong => f.write_str("a refresh holds back changes for too long"),
+            Self::ServesMixture(what) => write!(f, "a restore leaves a mixture: {what}"),
             Self::NotVerified(what) => write!(f, "a verification finds nothing, but {what}"),
         }
     }
@@ -104,6 +117,8 @@ pub struct FileRunTally {
     pub steps: u32,
     /// The number of steps in the trial resyncs that check the dirty sets.
     pub trial_steps: u32,
+    /// The number of times that a frozen copy became complete.
+    pub frozen_copies: u32,
 }
 
 struct FilePair {
@@ -142,6 +157,9 @@ static BEGINNING: LazyLock<[FileNode; 2]> = LazyLock::new(|| {
 pub fn run(script: &FileScript, options: FileRunOptions) -> Result<FileRunTally, FileFault> {
     let mut pair = FilePair::new(BEGINNING.each_ref().map(FileNode::fork), options);
     pair.finish();
+    if options.makes_backups {
+        return backups::run(pair, script);
+    }
     pair.script = script.0.iter().cloned().collect();
     while !pair.script.is_empty() && pair.fault.is_none() {
         pair.play();

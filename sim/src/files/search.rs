@@ -38,6 +38,7 @@ pub struct FileSearchTally {
     pub runs: u64,
     /// The number of application calls and resync steps.
     pub operations: u64,
+    pub frozen_copies: u64,
 }
 
 /// A search in progress. It counts the runs and passes each finding to a callback. The callback
@@ -92,6 +93,7 @@ impl<'a> FileSearch<'a> {
             Ok(tally) => {
                 self.tally.operations +=
                     u64::from(tally.operations + tally.steps + tally.trial_steps);
+                self.tally.frozen_copies += u64::from(tally.frozen_copies);
                 Some((tally.operations, tally.steps))
             }
             Err(fault) => {
@@ -248,7 +250,7 @@ pub fn drawn(seed: u64) -> FileScript {
 
 /// Removes every step that is not needed to reproduce the failure.
 pub(super) fn shrunk(mut finding: FileFinding) -> FileFinding {
-    finding.options.judges_every_step = true;
+    finding.options.judges_every_step = !finding.options.makes_backups;
     let mut index = finding.script.0.len();
     while index > 0 {
         index -= 1;

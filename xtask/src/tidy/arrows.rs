@@ -33,7 +33,7 @@ const CONSOLE_LAYERS: [&str; 12] = [
     "visit",
     "routes",
     "page exchange watcher commands",
-    "access card history quarantine servers verification whatif",
+    "access backup card history quarantine servers verification whatif",
     "alarms application graphs live settings",
     "choice metrics drill",
     "overview setup",

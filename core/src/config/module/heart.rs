@@ -81,7 +81,8 @@ fn members(heart: ElementReader<'_>, cluster: &ClusterConfig) -> Vec<NodeId> {
 fn check_timing(view: ElementReader<'_>, timing: LinkTiming, report: &mut DiagnosticReport<'_>) {
     if timing.timeout < timing.pulse * PULSES_MIN {
         let message = format!(
-            "timeout {} is less than {PULSES_MIN} x pulse {}, so heartbeats are sent every {} instead",
+            "timeout {} is less than {PULSES_MIN} x pulse {}, so heartbeats are sent every {} \
+             instead",
             DurationText(timing.timeout),
             DurationText(timing.pulse),
             DurationText(timing.mirror_pulse())

@@ -277,6 +277,15 @@ impl FileHandle for LinuxHandle {
         Ok(rustix::fs::fsync(&self.0)?)
     }
 
+    fn sync_file_system(&self) -> io::Result<()> {
+        Ok(sync_file_system(self.0.as_fd())?)
+    }
+
+    fn total_bytes(&self) -> Option<u64> {
+        let room = rustix::fs::fstatvfs(&self.0).ok().filter(|room| room.f_blocks > 0)?;
+        Some(room.f_blocks.saturating_mul(room.f_frsize))
+    }
+
     fn free_bytes(&self) -> Option<u64> {
         let room = rustix::fs::fstatvfs(&self.0).ok().filter(|room| room.f_blocks > 0)?;
         Some(room.f_bavail.saturating_mul(room.f_frsize))

@@ -61,7 +61,7 @@ pub(super) fn uncover(directory: &Path) {
 
 /// Returns whether the top mount at `directory` is a cover. A cover is a read-only bind mount of a
 /// directory over itself, on a writable file system.
-fn is_covered(directory: &Path) -> io::Result<bool> {
+pub(super) fn is_covered(directory: &Path) -> io::Result<bool> {
     let at = resolved(directory);
     let table = mounts(Path::new("/proc/self"))?;
     let Some(top) = table.iter().rfind(|mount| mount.point == at) else { return Ok(false) };

@@ -4,8 +4,8 @@
 //! The application's requests are read in batches from each mount and submitted one by one to the
 //! state machine. When the state machine allows it, the data path applies a request, ships it
 //! (sends it to the target) and replies to the application. Dirty regions are logged synchronously
-//! on this thread. File flushes and large writes run in `io_uring`. Helper threads sync whole file systems and
-//! read the data for a resync.
+//! on this thread. File flushes and large writes run in `io_uring`. Helper threads sync whole file
+//! systems and read the data for a resync.
 //!
 //! `source/shipping.rs` sends changes, `source/peer.rs` holds the connection to the target, and
 //! `source/copying.rs` does the resync.
@@ -34,14 +34,16 @@ use havre_replication::{
         directories::ReplicatedDirectories, dirty_set::DirtySet, exclusions::ExcludedEntries,
         source::FileSource,
     },
+    frozen::refresh::LiveData,
 };
 use havre_runtime::volume::{
-    helper::HelperThread, listener::TargetConnection, verification::SourceVerification,
+    frozen::FrozenKeeper, helper::HelperThread, listener::TargetConnection,
+    verification::SourceVerification,
 };
 use rustix::io::Errno;
 
 use super::{
-    direct::DirectWriter, mounting, offline_changes::BackgroundSearch,
+    direct::DirectWriter, frozen, mounting, offline_changes::BackgroundSearch,
     out_of_band_writers::ForeignWriters, settings::VolumeSettings, trust::SyncTrust,
     uring::FlushRing, verification,
 };
@@ -117,6 +119,7 @@ pub(super) struct SourceDataPath {
     cork: StreamCork,
     copying: ItemCopying,
     verification: SourceVerification,
+    frozen: FrozenKeeper,
     /// When to apply the modification times that the FUSE sessions have deferred. `None` if nothing
     /// has happened since they were last applied.
     settle_at: Option<Instant>,
@@ -164,6 +167,7 @@ impl SourceDataPath {
                     verification: SourceVerification::new(verification::setup(
                         settings, &places, waker,
                     )),
+                    frozen: frozen::keeper(settings, &places, waker),
                     sessions,
                     directories: rfs.directories.iter().map(|dir| dir.dir.clone()).collect(),
                     write: rfs.write,
@@ -268,7 +272,8 @@ impl SourceDataPath {
     /// [`peer_poll`](Self::peer_poll).
     pub(super) fn descriptors(&self) -> Vec<BorrowedFd<'_>> {
         // Skip mounts that cannot be read now, because their descriptors would poll as ready.
-        let mounted = self.sessions.iter().filter(|session| session.takes_requests());
+        let is_held = self.files.refresh.holds();
+        let mounted = self.sessions.iter().filter(|session| session.takes_requests() && !is_held);
         mounted
             .map(FuseSession::fd)
             .chain(self.flushing.ring.fd())
@@ -286,6 +291,7 @@ impl SourceDataPath {
         let machine = self.state.machine.deadline().unwrap_or(Instant::FAR_FUTURE);
         let machine = machine.min(self.copying.paused_until.unwrap_or(machine));
         let machine = machine.min(self.verification.deadline().unwrap_or(machine));
+        let machine = machine.min(self.files.refresh.deadline().unwrap_or(machine));
         machine.min(self.settle_at.unwrap_or(machine)).min(self.peer.deadline())
     }
 
@@ -305,7 +311,8 @@ impl SourceDataPath {
 
     /// Does all the work that is possible now. Returns whether there was any.
     pub(super) fn turn(&mut self) -> bool {
-        let mut active = self.take_requests();
+        let mut active = self.go_on_refreshing();
+        active |= !self.files.refresh.holds() && self.take_requests();
         if self.take_direct_writes() {
             self.direct.submit();
             self.run();
@@ -339,6 +346,23 @@ impl SourceDataPath {
         // The last steps may have admitted further writes, which must start before the loop sleeps.
         self.direct.submit();
         active
+    }
+
+    /// Continues the refresh of the frozen copy. Returns whether anything has happened.
+    fn go_on_refreshing(&mut self) -> bool {
+        let now = clock::now();
+        if !self.frozen.has_work(&self.files.refresh, now) {
+            return false;
+        }
+        let is_active = self.frozen.collect(&mut self.files.refresh, now);
+        let live = match self.out_of_band_writers.busy() {
+            true => LiveData::Inconsistent,
+            false if self.direct.is_idle() => LiveData::Quiet,
+            false => LiveData::Changing,
+        };
+        self.frozen.turn(&mut self.files.refresh, now, live);
+        self.state.reports.events.extend(self.frozen.event.take());
+        is_active
     }
 
     fn submit(&mut self, root: u8, operation: Operation) {

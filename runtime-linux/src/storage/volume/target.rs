@@ -18,7 +18,7 @@ use havre_core::{
         StoreFailure,
         intent::DirtyRegionId,
         stream::{ItemKey, StreamElement, ToSource, ToTarget, split_frame},
-        target::{ReplicationTarget, TargetConfig, TargetInput},
+        target::{ReplicationTarget, TargetConfig, TargetInput, TargetState},
     },
     time::Instant,
 };
@@ -32,9 +32,11 @@ use havre_replication::{
         exclusions::ExcludedEntries,
         target::{FileTarget, UnflushedFile},
     },
+    frozen::refresh::LiveData,
 };
 use havre_runtime::volume::{
     dialer::{ANSWER_LIMIT, FromSource, SourceConnection},
+    frozen::FrozenKeeper,
     helper::HelperThread,
     pace::SyncPace,
     verification::TargetVerification,
@@ -54,6 +56,7 @@ use self::{
 };
 use super::{
     direct::DirectWriter,
+    frozen,
     fs::{descriptor, root_handle},
     offline_changes::BackgroundSearch,
     out_of_band_writers::{ForeignWriters, WatchedRole},
@@ -103,6 +106,7 @@ pub(super) struct TargetDataPath {
     syncer: HelperThread<bool>,
     dirty_regions_search: DirtyRegionSearch,
     verification: TargetVerification,
+    frozen: FrozenKeeper,
 }
 
 impl TargetDataPath {
@@ -160,6 +164,7 @@ impl TargetDataPath {
                 applier.places(),
                 waker,
             )),
+            frozen: frozen::keeper(settings, applier.places(), waker),
             files: FileTarget::new(table, applier),
             quarantine,
             settings: settings.clone(),
@@ -210,12 +215,13 @@ impl TargetDataPath {
     }
 
     pub(super) fn peer_poll(&self) -> Vec<PollFd<'_>> {
-        self.peer.awaited().collect()
+        self.peer.awaited().filter(|_| !self.files.refresh.holds()).collect()
     }
 
     pub(super) fn deadline(&self) -> Instant {
         let machine = self.state.machine.deadline().filter(|_| !self.waits());
         let machine = earliest(machine, self.quarantine.deadline());
+        let machine = earliest(machine, self.files.refresh.deadline());
         earliest(machine, self.peer.deadline()).unwrap_or(Instant::FAR_FUTURE)
     }
 
@@ -232,7 +238,9 @@ impl TargetDataPath {
         } else if !self.waits() {
             self.handle_timeout(now);
         }
-        active |= self.take_peer(now) | self.take_direct_writes();
+        active |= self.go_on_refreshing(now);
+        active |= !self.files.refresh.holds() && self.take_peer(now);
+        active |= self.take_direct_writes();
         self.direct.submit();
         self.run();
         while let Some((_, result)) = self.ring.completed() {
@@ -257,6 +265,25 @@ impl TargetDataPath {
             tracing::error!(%error, "cannot submit flushes to io_uring");
         }
         active
+    }
+
+    /// Continues the refresh of the frozen copy. Returns whether anything has happened.
+    fn go_on_refreshing(&mut self, now: Instant) -> bool {
+        if !self.frozen.has_work(&self.files.refresh, now) {
+            return false;
+        }
+        let is_active = self.frozen.collect(&mut self.files.refresh, now);
+        if self.files.refresh.is_between_steps() {
+            // A direct write is noted before it begins, so it must end before a pass reads it.
+            self.direct.wait_for_all();
+            self.take_direct_writes();
+            self.run();
+        }
+        let follows = self.state.machine.state() == TargetState::Following;
+        let live = if follows { LiveData::Quiet } else { LiveData::Inconsistent };
+        self.frozen.turn(&mut self.files.refresh, clock::now(), live);
+        self.state.reports.events.extend(self.frozen.event.take());
+        is_active
     }
 
     fn lose(&mut self, reason: &str) {

@@ -9,10 +9,13 @@ use havre_core::{
     generation::{Generation, Origin},
     replication::{intent::DirtyRegionId, label::CopyIdentity},
 };
-use havre_replication::blocks::{BlockDisks, BlockGeometry, DiskShape, dirty_region_of, place_of};
+use havre_replication::{
+    blocks::{BlockDisks, BlockGeometry, DiskShape, dirty_region_of, place_of},
+    frozen::restore::RestoreMark,
+};
 
 use super::{
-    BlockSettings, DISKS_MAX, DiskExtent, DiskImage,
+    BlockSettings, DISKS_MAX, DiskExtent, DiskImage, frozen,
     image::DirtyPart,
     label::{ImageNotes, ImageUse, describe_foreign},
     quarantine::{self, ImageQuarantine},
@@ -47,6 +50,9 @@ impl ModuleDisks {
     pub(super) fn to_serve(settings: &BlockSettings, generation: Generation) -> Result<Self> {
         let mut disks = Self::none(settings)?;
         for path in &settings.images {
+            if let Some((RestoreMark::Unfinished, text)) = frozen::restore_mark(settings, path)? {
+                bail!(text);
+            }
             let FoundImage { image, foreign } = disks.find(settings, path)?;
             let Some(image) = image.filter(|image| image.size() > 0) else {
                 bail!("there is no disk in {} yet: {}", path.display(), settings.how_to_make());
@@ -57,6 +63,7 @@ impl ModuleDisks {
             }
         }
         disks.notes.own_dirty_regions_begin()?;
+        frozen::clear_restore_marks(settings)?;
         quarantine::end_duty(&settings.notes);
         Ok(disks)
     }
@@ -81,6 +88,7 @@ impl ModuleDisks {
             let image = image.map_or_else(|| DiskImage::create(settings.system.open, path, 0), Ok);
             disks.add(image.with_context(place)?, foreign)?;
         }
+        frozen::clear_restore_marks(settings)?;
         Ok(disks)
     }
 
@@ -116,6 +124,7 @@ impl ModuleDisks {
 
     fn find(&self, settings: &BlockSettings, path: &Path) -> Result<FoundImage> {
         let place = path.display();
+        let restored = frozen::restore_mark(settings, path)?.map(|(_, text)| text);
         let image = match DiskImage::open(settings.system.open, path) {
             Ok(image) => Some(image),
             Err(error) => match error.kind() {
@@ -141,7 +150,7 @@ impl ModuleDisks {
             "{place} and its folder are missing: mount the file system that holds them, or create \
              the folder again"
         );
-        Ok(FoundImage { image, foreign })
+        Ok(FoundImage { image, foreign: restored.or(foreign) })
     }
 
     fn add(&mut self, image: DiskImage, foreign: Option<String>) -> Result<()> {

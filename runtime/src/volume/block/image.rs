@@ -25,12 +25,11 @@ use havre_core::replication::{
     label::{CopyLabel, LabelFileId},
     source::ENUMERATE_MAX,
 };
-use havre_replication::blocks::{DiskShape, REGION_BYTES};
+use havre_replication::blocks::{DiskShape, HEADER_BYTES, REGION_BYTES};
 
 use super::{BLOCK_BYTES, BlockBuffer, DiskExtent, ImageFile, ImageOpener};
 use crate::{network::cluster::random, system::store};
 
-pub const HEADER_BYTES: u64 = 1 << 20;
 pub const DISK_BYTES_MAX: u64 = 16 << 40;
 const MAGIC: &[u8; 16] = b"havre-disk 1\n\0\0\0";
 const LABEL_BYTES: usize = 48;

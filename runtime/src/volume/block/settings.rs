@@ -12,10 +12,11 @@ use havre_core::{
     time::Instant,
 };
 
-use super::{ImageOpener, PortKeeper};
-use crate::{packages::InstalledModule, volume::link::PeerLink};
-
-pub const IMAGE_NAME: &str = "disk.img";
+use super::{IMAGE_NAME, ImageOpener, PortKeeper};
+use crate::{
+    packages::InstalledModule,
+    volume::{frozen::FolderOpener, link::PeerLink},
+};
 
 /// The functions that the operating system provides.
 #[derive(Debug, Clone, Copy)]
@@ -24,6 +25,8 @@ pub struct BlockSystem {
     pub clock: fn() -> Instant,
     /// Returns the free space in a folder, or `None` if it is unknown.
     pub free_bytes: fn(&Path) -> Option<u64>,
+    /// Opens the folder of an image. It is `None` if the system makes no frozen copies.
+    pub open_folder: Option<FolderOpener>,
 }
 
 #[derive(Debug, Clone)]

@@ -25,6 +25,7 @@ use rustix::event::PollFd;
 use super::{
     BlockFault, BlockRequest, BlockSettings, DiskAccess, DiskImage,
     disks::ModuleDisks,
+    frozen,
     port::IscsiPort,
     shipping::KeptFrames,
     verification,
@@ -36,6 +37,7 @@ use crate::{
     network::cluster::random,
     volume::{
         bandwidth::{self, BandwidthMeter},
+        frozen::FrozenKeeper,
         listener::TargetConnection,
         traffic::{self, TrafficCounters},
         verification::{SourceVerification, VerificationStep},
@@ -51,6 +53,7 @@ pub(super) struct SourceHost {
     traffic: Arc<TrafficCounters>,
     meter: Arc<BandwidthMeter>,
     verification: SourceVerification,
+    frozen: Option<FrozenKeeper>,
     pub(super) workers: DiskWorkers,
 }
 
@@ -81,6 +84,7 @@ pub(super) fn start(
         traffic: traffic::of(settings.module),
         meter: bandwidth::meter_of(settings.module),
         verification: SourceVerification::new(setup),
+        frozen: frozen::keeper(settings, waker),
         workers,
     };
     let now = (settings.system.clock)();
@@ -99,6 +103,10 @@ pub(super) fn turn(source: &mut ServedSource, now: Instant) -> bool {
     }
     source.go_on_copying();
     active |= go_on_verifying(source);
+    let (has_refreshed, warning) =
+        frozen::turn(&mut source.host.frozen, &mut source.jobs, now, true);
+    active |= has_refreshed;
+    warning.into_iter().for_each(|warning| source.event(warning));
     // Send before calling `dispatch`, which may run a disk job on this thread. The peer and the
     // initiator must not wait for that job.
     active |= flush_peer(source) | source.host.portal.send();

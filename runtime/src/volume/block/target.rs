@@ -21,12 +21,13 @@ use havre_replication::{
 use super::{
     BlockSettings, DiskExtent,
     disks::ModuleDisks,
-    quarantine, verification,
+    frozen, quarantine, verification,
     waker::LoopWaker,
     workers::{DiskWorkers, EDITION_PERIOD},
 };
 use crate::volume::{
     dialer::{ANSWER_LIMIT, FromSource, SourceConnection},
+    frozen::FrozenKeeper,
     verification::{ExactQuestion, TargetVerification},
 };
 
@@ -35,6 +36,7 @@ pub(super) type ServedTarget = BlockTarget<TargetHost>;
 pub(super) struct TargetHost {
     pub(super) peer: SourceConnection,
     verification: TargetVerification,
+    frozen: Option<FrozenKeeper>,
     /// The verification requests that are waiting for the writes to their block to finish.
     held: BTreeMap<Seq, ExactQuestion>,
     pub(super) workers: DiskWorkers,
@@ -60,6 +62,7 @@ pub(super) fn start(
     let host = TargetHost {
         peer: SourceConnection::new(link),
         verification,
+        frozen: frozen::keeper(settings, waker),
         held: BTreeMap::new(),
         workers,
         notes: Some(settings.notes.clone()),
@@ -82,6 +85,11 @@ pub(super) fn turn(target: &mut ServedTarget, now: Instant) -> bool {
         target.input(TargetInput::Disconnected { reason: reason.to_string() });
         true
     });
+    let is_consistent = target.is_following();
+    let (has_refreshed, warning) =
+        frozen::turn(&mut target.host.frozen, &mut target.jobs, now, is_consistent);
+    active |= has_refreshed;
+    warning.into_iter().for_each(|warning| target.event(warning));
     target.host.workers.dispatch(&mut target.jobs, now);
     while let Some((job, result)) = target.host.workers.take_done() {
         active = true;

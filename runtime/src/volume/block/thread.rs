@@ -23,7 +23,6 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::{BlockSettings, DiskAccess, role::BlockRoles, waker::LoopWaker};
 use crate::{
-    node::server::on_a_thread,
     system::storage::{DiskProbe, PROBE_FILE, worst_of},
     volume::{idle::IdlePolling, path::DataPath},
 };
@@ -104,16 +103,17 @@ impl DataPath for BlockVolume {
         let (images, probe) =
             (Arc::clone(&self.images), DiskProbe { module: self.module, max_age });
         let free_bytes = self.free_bytes;
-        on_a_thread(move || {
-            // Skip missing images, because their folder may be the mount point of a disk that is
-            // not mounted yet.
-            let used = images.iter().filter(|image| image.try_exists().unwrap_or(true));
-            worst_of(used.map(|image| {
-                let outcome = probe.at(&image.with_extension(PROBE_FILE));
-                (image.as_path(), outcome, image.parent().and_then(free_bytes))
-            }))
-        })
-        .await
+        probe
+            .run(move |probe| {
+                // Skip missing images, because their folder may be the mount point of a disk that
+                // is not mounted yet.
+                let used = images.iter().filter(|image| image.try_exists().unwrap_or(true));
+                worst_of(used.map(|image| {
+                    let outcome = probe.at(&image.with_extension(PROBE_FILE));
+                    (image.as_path(), outcome, image.parent().and_then(free_bytes))
+                }))
+            })
+            .await
     }
 
     /// Returns whether an earlier daemon was serving the disks. Nothing has to stay open across a

@@ -71,7 +71,10 @@ mod tests {
 
         #[test]
         fn frames_stay_intact_and_large_payloads_are_aligned(
-            frames in prop::collection::vec((prop_oneof![0..99usize, Just(256 << 10)], any::<bool>()), 1..8),
+            frames in prop::collection::vec(
+                (prop_oneof![0..99usize, Just(256 << 10)], any::<bool>()),
+                1..8,
+            ),
             step in 20_000..100_000usize,
         ) {
             let mut wire = Vec::new();
@@ -91,7 +94,8 @@ mod tests {
                     prop_assert!(is_aligned || expected < DIRECT_BYTES_MIN);
                     input.start += len;
                     if is_kept {
-                        input = IncomingBytes::copied(input.pending(), BytesMut::zeroed(5000), step);
+                        let spare = BytesMut::zeroed(5000);
+                        input = IncomingBytes::copied(input.pending(), spare, step);
                     }
                 }
             }

@@ -69,7 +69,7 @@ pub(super) struct Primary {
     state: SourceDriverState,
     now: Instant,
     application: SimulatedApplication,
-    files: FileSource,
+    pub(super) files: FileSource,
     calls: BTreeMap<RequestTicket, (FileStep, PreparedCall, DirtyRegionSet)>,
     last_ticket: u32,
     /// The version of the replication protocol, or `None` if the secondary is not connected.
@@ -331,9 +331,7 @@ impl SourceDriver for Primary {
     fn apply(&mut self, ticket: RequestTicket) {
         let (_, call, dirty_regions) = &self.calls[&ticket];
         let operation = call.operation();
-        if self.state.machine.ships() {
-            self.files.before_shipped_change(ticket, operation, &mut self.application);
-        }
+        self.files.before_change(&self.state.machine, ticket, operation, &mut self.application);
         let done = self.application.apply(call).ok();
         let (changes, modified) = (done.map(|_| &call.changes[..]), done.flatten());
         let change =

@@ -7,7 +7,7 @@ use havre_core::{
     replication::{
         item::DirtyItem,
         stream::{ItemKey, ToSource, ToTarget},
-        target::{ReplicationTarget, SYNC_PERIOD, TargetConfig, TargetInput},
+        target::{ReplicationTarget, SYNC_PERIOD, TargetConfig, TargetInput, TargetState},
     },
     time::Instant,
 };
@@ -32,7 +32,7 @@ use super::{
 pub(super) struct Secondary {
     pub(super) node: FileNode,
     state: TargetDriverState,
-    files: FileTarget,
+    pub(super) files: FileTarget,
     now: Instant,
     /// The version of the replication protocol that this secondary offers.
     protocol: u16,
@@ -62,6 +62,10 @@ impl Secondary {
             messages: Vec::new(),
             quarantines: false,
         }
+    }
+
+    pub(super) fn is_following(&self) -> bool {
+        self.state.machine.state() == TargetState::Following
     }
 
     pub(super) fn damaged(&mut self, item: DirtyItem) {

@@ -84,9 +84,7 @@ impl SourceDataPath {
         use ReplicatedChange::{Link, LinkOpen, Rename};
         let AdmittedOperation { ticket, root, operation, dirty_regions } = admitted;
         let files = self.sessions[usize::from(root)].files();
-        if self.state.machine.ships() {
-            self.files.before_shipped_change(ticket, operation.in_directory(root), files);
-        }
+        self.files.before_change(&self.state.machine, ticket, operation.in_directory(root), files);
         let len = operation.payload().len();
         let applied = match direct {
             Some(DirectOutcome::Written) => files.applied(operation, Ok(len as u32)),

@@ -79,7 +79,8 @@ fn a_stream_is_cached_only_by_the_mount() {
     pair.assert_equal_at_the_end();
 }
 
-/// Mixes long and short writes, truncations, renames and reads, and compares each read with a model.
+/// Mixes long and short writes, truncations, renames and reads, and compares each read with a
+/// model.
 fn mix_operations(directory: &Path, copy: &Path, seed: u64) {
     let (mut rng, mut model) = (Rng::new(seed), Vec::new());
     let mut draw = |below: usize| rng.next_u64() as usize % below;

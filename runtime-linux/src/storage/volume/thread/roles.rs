@@ -7,12 +7,13 @@ use havre_core::{
     generation::{Generation, Origin},
     replication::intent::DirtyRegionId,
 };
-use havre_replication::files::dirty_set::DirtySet;
+use havre_replication::{files::dirty_set::DirtySet, frozen::restore::RestoreMark};
+use havre_runtime::volume::frozen::restoring;
 
 use super::{DataPathRole, VolumeThread};
 use crate::storage::volume::{
     error::VolumeError,
-    fs::descriptor,
+    fs::{descriptor, root_handle},
     label::DirectoryFinding,
     mounting,
     offline_changes::KnownCopyState,
@@ -115,11 +116,22 @@ impl VolumeThread {
         self.settings.rfs.directories.iter().filter(|config| !held(config)).cloned().collect()
     }
 
+    /// Returns the marks that a restore has left in the directories.
+    fn restore_marks(&self) -> Result<Vec<(RestoreMark, String)>, VolumeError> {
+        let mut marks = Vec::new();
+        for ReplicatedConfig { dir, .. } in self.bare() {
+            let mark = restoring::check_not_running(&self.settings.state_dir)
+                .and_then(|()| restoring::mark_of(root_handle, &dir));
+            marks.extend(mark.map_err(|error| VolumeError::at(&dir, error))?);
+        }
+        Ok(marks)
+    }
+
     /// Checks the labels of the directories. Returns a message if the directories do not hold the
     /// copy that this node has on record.
     fn inspect_directories(&mut self) -> Result<Option<String>, VolumeError> {
         self.labels.settle();
-        let mut foreign = Vec::new();
+        let mut foreign = Vec::from_iter(self.restore_marks()?.into_iter().map(|(_, text)| text));
         for ReplicatedConfig { dir, .. } in &self.settings.rfs.directories {
             // The backing directory can be restored even while an earlier daemon's mount covers it.
             let finding = match mounting::is_held(&self.settings, dir) {
@@ -159,6 +171,11 @@ impl VolumeThread {
         let looked = bare.iter().try_for_each(|config| {
             readonly::uncover(&config.dir);
             usable::check(&self.settings, config)
+        });
+        let looked = looked.and_then(|()| {
+            let mut marks = self.restore_marks()?.into_iter();
+            let mixture = marks.find(|(mark, _)| *mark == RestoreMark::Unfinished);
+            mixture.map_or(Ok(()), |(_, text)| Err(VolumeError::Label(text)))
         });
         let foreign = match looked.and_then(|()| self.inspect_directories()) {
             Ok(Some(text)) if generation.origin != Origin::Forced => Err(VolumeError::Label(text)),
@@ -237,6 +254,10 @@ impl VolumeThread {
             table.set_known(Some(known.encode()))?;
         }
         self.labels.begin(directories, foreign);
+        for ReplicatedConfig { dir, .. } in directories.iter().filter(|_| foreign) {
+            let cleared = root_handle(dir).and_then(|root| RestoreMark::clear(&*root));
+            cleared.map_err(|error| VolumeError::at(dir, error))?;
+        }
         Ok(())
     }
 

@@ -64,8 +64,10 @@ pub(super) fn pair(contract: BarrierAcknowledgement) -> [TestNode; 2] {
     let addresses = [free_address(), free_address()];
     let nodes = [0, 1].map(|node| {
         let folder = tempfile::tempdir().expect("a temporary folder");
-        let (at, system) =
-            (folder.path(), BlockSystem { open: disk::open, clock, free_bytes: |_| None });
+        let (at, system) = (
+            folder.path(),
+            BlockSystem { open: disk::open, clock, free_bytes: |_| None, open_folder: None },
+        );
         let mut settings = BlockSettings::lone("test", &at.join("a/disk.img"), at, system);
         settings.images.push(at.join("b/disk.img"));
         settings.link = PeerLink::plain(addresses[node], addresses[1 - node]);

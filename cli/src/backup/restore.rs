@@ -1,0 +1,285 @@
+//! The steps of a restore. The live data change only after the whole point has been unpacked beside
+//! them. If an earlier step fails, the module is started again as it was.
+
+use std::{
+    ffi::OsStr,
+    path::{Component, Path, PathBuf},
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use havre_console::backup::{
+    points::{BEFORE_RESTORE, RestorePoint},
+    restic::{Restic, pattern_of},
+};
+use havre_core::{
+    effect::ModuleCommand,
+    generation::CopyState,
+    status::{ModuleStatus, Phase, State},
+};
+use havre_linux::storage::volume::backup::{BackedUpData, RestoreSource, staging_of};
+use havre_runtime::{
+    api::{client::AdminClient, sequence},
+    events::time::now_ms,
+    system::store::create_private_dir,
+    terminal::bytes,
+    volume::{frozen::restoring, quarantine::QuarantineConsent},
+};
+use tokio::time::sleep;
+
+use super::work::{LockedModule, progress, step};
+use crate::block_on;
+
+const POLL: Duration = Duration::from_millis(100);
+/// How long a stop or a start may take.
+const STEP_LIMIT: Duration = Duration::from_mins(15);
+/// How long a command may be refused, or may have no visible effect.
+const REACTION: Duration = Duration::from_secs(15);
+
+pub(super) struct ModuleRestore<'a> {
+    pub(super) module: &'a LockedModule,
+    pub(super) restic: Option<&'a Restic<'a>>,
+    /// The point, or `None` for the frozen copy.
+    pub(super) point: Option<&'a RestorePoint>,
+    pub(super) saves_first: bool,
+}
+
+fn is_stopped(status: &ModuleStatus) -> bool {
+    status.state == State::Stop && status.phase != Phase::Transient
+}
+
+fn trouble(status: &ModuleStatus) -> String {
+    let why = status.failed_script.clone().or(status.problem.clone());
+    let why = why.or(status.wait.as_ref().map(ToString::to_string));
+    format!(
+        "{} {}: {}",
+        status.state,
+        status.phase,
+        why.unwrap_or_else(|| status.reason.to_string())
+    )
+}
+
+fn unpack(restic: &Restic<'_>, point: &RestorePoint, path: &Path, into: &Path) -> Result<()> {
+    // restic has had this option since version 0.15.
+    let help = restic.run(&["restore", "--help"])?;
+    let sparse = String::from_utf8_lossy(&help).contains("--sparse").then_some("--sparse");
+    let include = format!("--include={}", pattern_of(path));
+    let words = ["restore", "--no-lock", &include].into_iter().chain(sparse).map(OsStr::new);
+    let rest = ["--target".as_ref(), into.as_os_str(), "--".as_ref(), point.id.as_ref()];
+    restic.run_in(Path::new("/"), &Vec::from_iter(words.chain(rest))).map(drop)
+}
+
+/// Unpacks one file or folder. A relative path begins in the point's only directory.
+pub(super) fn extract(
+    restic: &Restic<'_>,
+    point: &RestorePoint,
+    path: &Path,
+    into: &Path,
+) -> Result<()> {
+    let path = match &point.directories[..] {
+        [only] => only.join(path),
+        _ => path.to_owned(),
+    };
+    let path = PathBuf::from_iter(path.components());
+    ensure!(
+        point.directories.iter().any(|it| path.starts_with(it))
+            && path.components().all(|it| it != Component::ParentDir),
+        "{} is not inside the point's directories: give its whole path",
+        path.display()
+    );
+    let is_empty = into.read_dir().map_or(true, |mut entries| entries.next().is_none());
+    ensure!(into.is_absolute() && is_empty, "{} must be a new or empty folder", into.display());
+    create_private_dir(into).with_context(|| into.display().to_string())?;
+    unpack(restic, point, &path, into)?;
+    let unpacked = into.join(path.strip_prefix("/")?);
+    ensure!(unpacked.symlink_metadata().is_ok(), "the point does not contain {}", path.display());
+    step(format!("The version of {} UTC is now at {}.", point.time(), unpacked.display()));
+    Ok(())
+}
+
+impl ModuleRestore<'_> {
+    pub(super) fn run(&self, skipped: &[PathBuf]) -> Result<()> {
+        let (module, name) = (self.module, &self.module.name);
+        let mut data = module.data(if self.point.is_some() { &[] } else { skipped });
+        if let Some(point) = self.point {
+            if let Some(unknown) =
+                point.directories.iter().find(|it| !data.directories.contains(it))
+            {
+                bail!(
+                    "the point holds {}, which {name} no longer replicates: use --only and --into",
+                    unknown.display()
+                );
+            }
+            data.directories.retain(|it| point.directories.contains(it));
+        }
+        for left in module.data(&data.directories).directories {
+            step(format!("{} is not backed up, so it stays as it is.", left.display()));
+        }
+        self.restic.map_or(Ok(()), |restic| module.unlock(restic.repository))?;
+        let nodes = block_on(self.nodes())?;
+        let mut lock = None;
+        let prepared = block_on(self.stop(&nodes)).and_then(|()| {
+            lock = Some(restoring::lock(&module.notes)?);
+            self.prepare(&data)
+        });
+        let is_saved = match prepared {
+            Ok(is_saved) => is_saved,
+            Err(error) => {
+                drop((lock.as_ref().map(|_| data.remove_staging()), lock));
+                block_on(self.start_as_before(&nodes))?;
+                return Err(error.context("nothing was restored, and the data are as they were"));
+            }
+        };
+        step("The files are being replaced.".to_owned());
+        let source = self.point.map_or(RestoreSource::FrozenCopy, |_| RestoreSource::Staging);
+        let (mut written, mut shown_at) = (0, Instant::now());
+        let restored = data.restore(source, &mut |more| {
+            written += more;
+            if shown_at.elapsed() > POLL {
+                shown_at = Instant::now();
+                progress(format!("{} have been replaced.", bytes(written)));
+            }
+            Ok(())
+        });
+        drop((data.remove_staging(), lock));
+        restored.context(
+            "the restore is unfinished, and the module is stopped. Remove the cause and repeat the \
+             command, or start the module on the other node, which has the former data",
+        )?;
+        block_on(self.start(&nodes, is_saved)).context("the data were restored")
+    }
+
+    /// Returns this node, and then the other node if it is alive.
+    async fn nodes(&self) -> Result<Vec<(AdminClient, ModuleStatus)>> {
+        let (own, name) = (&self.module.client, &self.module.name);
+        let status = own.module_status(name).await?;
+        let mut nodes = vec![(own.clone(), status.clone())];
+        for peer in &status.peers {
+            let client = own.clone().on_node(&peer.name);
+            match client.module_status(name).await {
+                Ok(status) => nodes.push((client, status)),
+                Err(error) if peer.alive => bail!("{} cannot be stopped: {error}", peer.name),
+                Err(_) => step(format!("{} is not responding, so it is left out.", peer.name)),
+            }
+        }
+        Ok(nodes)
+    }
+
+    async fn stop(&self, nodes: &[(AdminClient, ModuleStatus)]) -> Result<()> {
+        let (name, begun) = (&self.module.name, Instant::now());
+        let running = nodes.iter().filter(|(_, status)| !is_stopped(status)).collect();
+        for (client, _) in sequence::sorted(ModuleCommand::Stop, running, |(_, status)| status) {
+            client.give(name, ModuleCommand::Stop, None).await?;
+        }
+        for (client, _) in nodes {
+            while !is_stopped(&client.module_status(name).await?) {
+                ensure!(begun.elapsed() < STEP_LIMIT, "{name} does not stop");
+                sleep(POLL).await;
+            }
+        }
+        step(format!("{name} is stopped."));
+        Ok(())
+    }
+
+    /// Saves the present data and unpacks the point. Returns whether the latest data were saved.
+    fn prepare(&self, data: &BackedUpData<'_>) -> Result<bool> {
+        let module = self.module;
+        let status = block_on(async { Ok(module.client.module_status(&module.name).await?) })?;
+        ensure!(is_stopped(&status), "the module was started again meanwhile");
+        ensure!(
+            self.point.is_some() || data.has_complete_frozen_copy(),
+            "this node has no complete frozen copy"
+        );
+        let is_whole = !matches!(status.lineage.copy, CopyState::Blank | CopyState::Inconsistent)
+            && !data.is_mixture();
+        let saver = self.restic.filter(|_| self.saves_first && is_whole);
+        if let Some(restic) = saver {
+            let point = module.new_point(restic, data, (now_ms(), Some(BEFORE_RESTORE)), &status);
+            let saved = module.store_data(restic, point);
+            let saved = saved.and_then(|point| module.store_description(restic, &point));
+            saved.context("the present data cannot be saved; --no-save restores without that")?;
+        } else if self.saves_first {
+            step("This node has no consistent data that could be saved first.".to_owned());
+        }
+        if let Some((restic, point)) = self.restic.zip(self.point) {
+            step(format!(
+                "The point {} of {} UTC is being unpacked.",
+                point.short_id(),
+                point.time()
+            ));
+            data.prepare_staging(point.bytes)?;
+            data.directories
+                .iter()
+                .try_for_each(|it| unpack(restic, point, it, &staging_of(it)))?;
+        }
+        Ok(saver.is_some() && status.up_to_date)
+    }
+
+    async fn start_as_before(&self, nodes: &[(AdminClient, ModuleStatus)]) -> Result<()> {
+        for (client, _) in nodes.iter().filter(|(_, before)| !is_stopped(before)) {
+            if let Err(error) = client.give(&self.module.name, ModuleCommand::Start, None).await {
+                step(format!("The module cannot be started again: {error}"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Gives a command. It is repeated, because a node may not have seen the other's new state yet.
+    async fn insist(&self, client: &AdminClient, command: ModuleCommand) -> Result<()> {
+        let begun = Instant::now();
+        loop {
+            match client.give(&self.module.name, command, None).await {
+                Err(_) if begun.elapsed() < REACTION => sleep(POLL * 3).await,
+                given => return Ok(given?),
+            }
+        }
+    }
+
+    async fn start(&self, nodes: &[(AdminClient, ModuleStatus)], is_saved: bool) -> Result<()> {
+        let (own, name) = (&nodes[0].0, &self.module.name);
+        self.insist(own, ModuleCommand::Prim { full_resync: true, force: true }).await?;
+        let begun = Instant::now();
+        loop {
+            let status = own.module_status(name).await?;
+            let has_failed = status.failed_script.is_some()
+                || begun.elapsed() > STEP_LIMIT
+                || is_stopped(&status) && begun.elapsed() > REACTION;
+            ensure!(!has_failed, "the application does not start; {}", trouble(&status));
+            if status.state == State::Alone && status.phase == Phase::Ready {
+                break;
+            }
+            sleep(POLL).await;
+        }
+        step(format!("{name} runs on the restored data."));
+        let Some((peer, _)) = nodes.get(1) else {
+            step(format!("When the other node is back, run `havre second -m {name}` there."));
+            return Ok(());
+        };
+        self.insist(peer, ModuleCommand::Second { full_resync: true }).await?;
+        // The saved point holds the former data, so they need not also fit into the quarantine.
+        let consent =
+            if is_saved { QuarantineConsent::Discard } else { QuarantineConsent::Quarantine };
+        let mut moved_at = Instant::now();
+        loop {
+            let status = peer.module_status(name).await?;
+            if matches!(status.state, State::Second | State::Prim) && status.phase == Phase::Ready {
+                step("Both nodes have the restored data.".to_owned());
+                return Ok(());
+            }
+            if peer.status().await?.is_resync_paused(name) {
+                // The resync may have continued meanwhile.
+                drop(peer.confirm_resync(name, consent).await);
+            } else if status.phase == Phase::Transient && status.problem.is_none() {
+                moved_at = Instant::now();
+            }
+            let limit = REACTION * 4;
+            ensure!(
+                moved_at.elapsed() < limit,
+                "the other node does not follow; {}",
+                trouble(&status)
+            );
+            progress("The other node is being resynchronised.".to_owned());
+            sleep(POLL * 3).await;
+        }
+    }
+}

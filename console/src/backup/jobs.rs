@@ -1,0 +1,370 @@
+//! Chooses the node for a backup or a restore, runs the job there in a child process, and records
+//! its result in the shared settings.
+
+use std::{
+    collections::BTreeMap,
+    path::PathBuf,
+    process::Stdio,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use havre_core::status::{ModuleStatus, Phase, Refusal, RefusalCode, State};
+use havre_runtime::{
+    api::{client::ClientError, routes::Caller},
+    events::time::now_ms,
+    packages::check_name,
+};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use tokio::{
+    io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader},
+    process::Command,
+};
+
+use super::{
+    BackupPlan, BackupRepository, api,
+    page::CachedListing,
+    plan,
+    points::{BEFORE_RESTORE, RestorePoint},
+    repository,
+};
+use crate::{cluster_status::ClusterStatus, context::Console, exchange};
+
+const ACTIVITY: &str = "backup/activity/";
+/// A reason is cut to this many characters, because the shared settings have a limited size.
+const FAILURE_CHARACTERS_MAX: usize = 1_000;
+
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(tag = "kind", rename_all = "snake_case")]
+pub enum BackupTask {
+    /// Makes a restore point.
+    Point { name: Option<String> },
+    /// Makes a restore point, reads it back and compares it with the frozen copy.
+    Proof,
+    /// Replaces the module's data. Without a point, the node's frozen copy is restored.
+    Restore { point: Option<RestorePoint>, saves_first: bool },
+    /// Unpacks one file or folder of a point into a new folder.
+    Extract { point: RestorePoint, path: PathBuf, into: PathBuf },
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct BackupRequest {
+    /// The default is the repository of the module's schedule, or else the only repository.
+    pub repository: Option<String>,
+    pub task: BackupTask,
+}
+
+/// What the child process reads from its standard input.
+#[derive(Serialize, Deserialize)]
+pub struct BackupJob {
+    pub module: String,
+    pub caller: String,
+    pub repository: Option<BackupRepository>,
+    pub plan: Option<BackupPlan>,
+    pub task: BackupTask,
+}
+
+/// One line that the child process prints.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum WorkerReport {
+    Step(String),
+    Progress(String),
+    Stored(RestorePoint),
+    Failed(String),
+}
+
+/// The current or last job of a module on one node.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct BackupJobStatus {
+    pub running: bool,
+    pub steps: Vec<String>,
+    pub progress: Option<String>,
+    pub failure: Option<String>,
+    /// The child process, which leads its own process group.
+    #[serde(skip)]
+    process: Option<u32>,
+    #[serde(skip)]
+    ended_ms: u64,
+}
+
+/// The current or last job of a module in the whole cluster.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct BackupActivity {
+    pub(super) node: String,
+    pub(super) began_ms: u64,
+    is_running: bool,
+    makes_point: bool,
+}
+
+#[derive(Default)]
+pub(crate) struct BackupState {
+    jobs: Mutex<BTreeMap<String, BackupJobStatus>>,
+    pub(super) listings: tokio::sync::Mutex<BTreeMap<String, CachedListing>>,
+}
+
+fn jobs(console: &Console) -> MutexGuard<'_, BTreeMap<String, BackupJobStatus>> {
+    console.state::<BackupState>().jobs.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+pub(super) fn newest_key(module: &str) -> String {
+    format!("backup/newest/{module}")
+}
+
+pub(super) fn failure_key(module: &str) -> String {
+    format!("backup/failure/{module}")
+}
+
+pub(super) fn activity(console: &Console, module: &str) -> Option<BackupActivity> {
+    console.shared.get(&format!("{ACTIVITY}{module}"))
+}
+
+/// Returns a number that changes whenever a job of this module begins or ends.
+pub(super) fn activity_version(console: &Console, module: &str) -> u64 {
+    console.shared.version(&format!("{ACTIVITY}{module}"))
+}
+
+/// Returns whether a job has only just ended here. Whoever follows that job must see its result
+/// before a scheduled job replaces it.
+pub(super) fn has_just_ended(console: &Console, module: &str) -> bool {
+    status(console, module).is_some_and(|job| now_ms().abs_diff(job.ended_ms) < 2_000)
+}
+
+pub(super) fn status(console: &Console, module: &str) -> Option<BackupJobStatus> {
+    jobs(console).get(module).cloned()
+}
+
+/// Returns the node on which a job of this module is running.
+pub(super) fn running_on(console: &Console, module: &str) -> Option<String> {
+    let node = activity(console, module).filter(|it| it.is_running)?.node;
+    console.cluster_status().node(&node)?.current().map(|_| node.clone())
+}
+
+fn member_with<'a>(
+    status: &'a ClusterStatus,
+    module: &str,
+    is_wanted: &dyn Fn(&ModuleStatus) -> bool,
+) -> Option<&'a str> {
+    let mut members = status.module(module)?.members.iter().map(String::as_str);
+    members.find(|node| status.status(node, module).is_some_and(is_wanted))
+}
+
+const fn is_primary(status: &ModuleStatus) -> bool {
+    matches!(status.state, State::Prim | State::Alone)
+}
+
+/// Returns the node that makes the points: a secondary that is in sync, or else the primary.
+pub(super) fn maker<'a>(status: &'a ClusterStatus, module: &str) -> Option<&'a str> {
+    member_with(status, module, &|it| (it.state, it.phase) == (State::Second, Phase::Ready))
+        .or_else(|| member_with(status, module, &|it| is_primary(it) && it.phase == Phase::Ready))
+}
+
+pub(super) fn default_repository(console: &Console, module: &str) -> Option<String> {
+    let mut all = repository::all(console);
+    let only = (all.len() == 1).then(|| all.pop_first()).flatten().map(|(name, _)| name);
+    plan::of(console, module).map(|plan| plan.repository).or(only)
+}
+
+/// Returns whether a job was refused only because another job is running.
+pub(crate) fn is_busy(error: &anyhow::Error) -> bool {
+    error.downcast_ref().and_then(ClientError::code) == Some(RefusalCode::Unavailable)
+}
+
+/// Begins a job on the right node, and returns that node.
+pub(crate) async fn begin(
+    console: &Console,
+    caller: &Caller,
+    module: &str,
+    request: BackupRequest,
+) -> Result<String> {
+    let (status, own) = (console.cluster_status(), console.own_name());
+    status.module(module).with_context(|| format!("there is no module \"{module}\""))?;
+    let node = match request.task {
+        BackupTask::Point { .. } | BackupTask::Proof => {
+            maker(&status, module).with_context(|| {
+                format!("{module} is not running: start it to make a restore point")
+            })?
+        }
+        BackupTask::Restore { point: Some(_), .. } => member_with(&status, module, &is_primary)
+            .or_else(|| status.status(own, module).filter(|it| it.up_to_date).map(|_| own))
+            .or_else(|| member_with(&status, module, &|it| it.up_to_date))
+            .unwrap_or(own),
+        BackupTask::Restore { point: None, .. } | BackupTask::Extract { .. } => own,
+    };
+    let client = console.client(node).on_behalf(&caller.0);
+    // The exchanges give the other node a new repository, and this node the new job.
+    if node != own {
+        exchange::with(console, node).await?;
+    }
+    client.post::<()>(&api::job_path(module), &request).await?;
+    if node != own {
+        drop(exchange::with(console, node).await);
+    }
+    Ok(node.to_owned())
+}
+
+pub(super) async fn begin_here(
+    console: &Arc<Console>,
+    caller: &Caller,
+    module: &str,
+    BackupRequest { repository, task }: BackupRequest,
+) -> Result<()> {
+    ensure!(cfg!(target_os = "linux"), "restore points exist only on Linux");
+    check_name(module)?;
+    if let BackupTask::Point { name: Some(name) } = &task {
+        ensure!(check_name(name).is_ok(), "a point's name has only letters, digits, - and _");
+        ensure!(![BEFORE_RESTORE, "latest"].contains(&name.as_str()), "that name is reserved");
+    }
+    let repository = repository.or_else(|| default_repository(console, module));
+    let repository = repository.map(|name| repository::named(console, &name)).transpose()?;
+    let busy = running_on(console, module).filter(|node| node != console.own_name());
+    {
+        let mut jobs = jobs(console);
+        let job = jobs.entry(module.to_owned()).or_default();
+        if let Some(node) = busy.or_else(|| job.running.then(|| console.own_name().to_owned())) {
+            let text = format!(
+                "a backup or a restore of {module} is running on {node}; `havre backup cancel -m \
+                 {module}` ends it"
+            );
+            bail!(ClientError::Refused(Refusal::new(RefusalCode::Unavailable, text)));
+        }
+        *job = BackupJobStatus { running: true, ..BackupJobStatus::default() };
+    }
+    let (module, plan) = (module.to_owned(), plan::of(console, module));
+    let job = BackupJob { module, caller: caller.0.clone(), repository, plan, task };
+    let is_planned =
+        |it: &BackupRepository| job.plan.as_ref().is_none_or(|to| to.repository == it.name);
+    let activity = BackupActivity {
+        node: console.own_name().to_owned(),
+        began_ms: now_ms(),
+        is_running: true,
+        makes_point: matches!(job.task, BackupTask::Point { .. } | BackupTask::Proof)
+            && job.repository.as_ref().is_some_and(is_planned),
+    };
+    let (sender, recorded) = tokio::sync::oneshot::channel();
+    tokio::spawn(supervise(Arc::clone(console), job, activity, sender));
+    Ok(recorded.await?)
+}
+
+async fn supervise(
+    console: Arc<Console>,
+    job: BackupJob,
+    activity: BackupActivity,
+    recorded: tokio::sync::oneshot::Sender<()>,
+) {
+    let module = &job.module;
+    store(&console, &format!("{ACTIVITY}{module}"), &activity).await;
+    // The caller may have stopped waiting.
+    let _ = recorded.send(());
+    let failure = run(&console, &job, activity.makes_point).await.err().map(|it| format!("{it:#}"));
+    let what = match job.task {
+        BackupTask::Point { .. } | BackupTask::Proof => "now",
+        BackupTask::Restore { .. } | BackupTask::Extract { .. } => "restore",
+    };
+    let outcome = failure.as_deref().unwrap_or("done");
+    console.note(&Caller(job.caller.clone()), &format!("backup {what} -m {module}"), outcome);
+    end(&console, module, activity, failure.as_deref()).await;
+    let mut jobs = jobs(&console);
+    let status = jobs.entry(module.clone()).or_default();
+    (status.running, status.progress, status.process) = (false, None, None);
+    (status.failure, status.ended_ms) = (failure, now_ms());
+}
+
+async fn end(console: &Console, module: &str, activity: BackupActivity, failure: Option<&str>) {
+    let key = failure_key(module);
+    if activity.makes_point && (failure.is_some() || console.shared.get::<String>(&key).is_some()) {
+        let cut = |why: &str| String::from_iter(why.chars().take(FAILURE_CHARACTERS_MAX));
+        store(console, &key, &failure.map(|why| format!("{}: {}", activity.node, cut(why)))).await;
+    }
+    let ended = BackupActivity { is_running: false, ..activity };
+    store(console, &format!("{ACTIVITY}{module}"), &ended).await;
+}
+
+async fn store(console: &Console, key: &str, value: &(impl Serialize + Sync)) {
+    if let Err(error) = console.shared.set(key, value).await {
+        tracing::warn!(%error, "cannot store the state of a backup");
+    }
+}
+
+async fn run(console: &Console, job: &BackupJob, makes_point: bool) -> Result<()> {
+    // Use `/proc/self/exe`, because an update may have replaced the daemon's executable file.
+    let mut command = Command::new("/proc/self/exe");
+    command.arg("--state-dir").arg(console.state_dir()).args(["backup", "work"]);
+    command.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
+    #[cfg(unix)]
+    command.process_group(0);
+    let mut child = command.spawn().context("cannot start the job")?;
+    jobs(console).entry(job.module.clone()).or_default().process = child.id();
+    let (mut input, output) = child.stdin.take().zip(child.stdout.take()).context("pipes")?;
+    input.write_all(&serde_json::to_vec(job)?).await?;
+    drop(input);
+    let (mut lines, mut failure) = (BufReader::new(output).lines(), None);
+    while let Some(line) = lines.next_line().await? {
+        match serde_json::from_str(&line)? {
+            WorkerReport::Stored(point) if makes_point => {
+                store(console, &newest_key(&job.module), &point).await;
+            }
+            WorkerReport::Stored(_) => {}
+            WorkerReport::Failed(why) => failure = Some(anyhow!(why)),
+            WorkerReport::Step(step) => {
+                let mut jobs = jobs(console);
+                let status = jobs.entry(job.module.clone()).or_default();
+                status.steps.push(step);
+                status.progress = None;
+            }
+            WorkerReport::Progress(text) => {
+                jobs(console).entry(job.module.clone()).or_default().progress = Some(text);
+            }
+        }
+    }
+    jobs(console).entry(job.module.clone()).or_default().process = None;
+    let status = child.wait().await?;
+    match failure {
+        None if status.success() => Ok(()),
+        None if matches!(job.task, BackupTask::Restore { .. }) => bail!(
+            "the restore was interrupted ({status}), and the module may be stopped: repeat the \
+             restore, or run `havre -H \"*\" start -m {}` to continue without it",
+            job.module
+        ),
+        None => bail!("the job was interrupted ({status})"),
+        Some(failure) => Err(failure),
+    }
+}
+
+/// Ends the job of a module, on whichever node it runs.
+pub(super) async fn cancel(console: &Console, caller: &Caller, module: &str) -> Result<()> {
+    let Some(process) = status(console, module).and_then(|it| it.process) else {
+        let node = running_on(console, module).filter(|node| node != console.own_name());
+        let node = node.with_context(|| format!("no backup or restore of {module} is running"))?;
+        let client = console.client(&node).on_behalf(&caller.0);
+        return Ok(client.post(&format!("{}/{module}/cancel", api::BACKUPS), &()).await?);
+    };
+    #[cfg(unix)]
+    if let Some(group) = rustix::process::Pid::from_raw(process.cast_signed()) {
+        rustix::process::kill_process_group(group, rustix::process::Signal::KILL)?;
+    }
+    console.note(
+        caller,
+        &format!("backup cancel -m {module}"),
+        &format!("ended process {process}"),
+    );
+    Ok(())
+}
+
+/// Records the failure of jobs whose node has died or restarted. Returns whether any job is
+/// running.
+pub(super) async fn end_interrupted(console: &Console, knows_others: bool) -> bool {
+    let mut running = console.shared.under::<BackupActivity>(ACTIVITY);
+    running.retain(|_, activity| activity.is_running);
+    for (module, activity) in &running {
+        let is_lost = match activity.node == console.own_name() {
+            true => status(console, module).is_none(),
+            false => knows_others && running_on(console, module).is_none(),
+        };
+        if is_lost {
+            let why = "the job was interrupted, because the node or its daemon has stopped";
+            end(console, module, activity.clone(), Some(why)).await;
+        }
+    }
+    !running.is_empty()
+}

@@ -1,0 +1,149 @@
+//! Measures what a refresh of the frozen copy costs: for PostgreSQL under `pgbench`, after 100 MB
+//! have changed in a sparse file of 100 GB, and after 100 MB have changed among a million files.
+//!
+//! `cargo bench --bench backups [-- pgbench sparse files]`. `HAVRE_PROGRAM` names another build.
+
+use std::{
+    fs,
+    os::unix::fs::{FileExt as _, PermissionsExt as _},
+    path::{Path, PathBuf},
+    process::Command,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context as _, Result, ensure};
+use havre_core::{effect::ModuleCommand, rng::mix, status::State};
+use havre_lab::{
+    demo::{self, PORT, application::Application, postgresql::PostgreSql, workload::Workload},
+    machines::pair::{LaboratoryPair, PairSpec},
+};
+
+const ROUNDS: usize = 7;
+const WINDOW_SECONDS: &str = "4";
+
+fn main() -> Result<()> {
+    let parts = Vec::from_iter(std::env::args().skip(1).filter(|argument| argument != "--bench"));
+    let program = std::env::var_os("HAVRE_PROGRAM").unwrap_or(env!("CARGO_BIN_EXE_havre").into());
+    let program = PathBuf::from(program).canonicalize()?;
+    ensure!(rustix::process::geteuid().is_root(), "the benchmark needs root");
+    for part in ["pgbench", "sparse", "files"] {
+        if parts.is_empty() || parts.iter().any(|it| it == part) {
+            let directory = tempfile::tempdir()?;
+            fs::set_permissions(directory.path(), fs::Permissions::from_mode(0o755))?;
+            match part {
+                "pgbench" => database(directory.path(), &program)?,
+                _ => changes(directory.path(), &program, part == "sparse")?,
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Refreshes the secondary's frozen copy, and returns how many seconds that took.
+fn refresh(pair: &LaboratoryPair) -> Result<f64> {
+    let begun = Instant::now();
+    pair.cluster.havre(1, &["backup", "run", "--", "true"])?;
+    Ok(begun.elapsed().as_secs_f64())
+}
+
+fn resident_mb(pair: &LaboratoryPair, field: &str) -> Result<f64> {
+    let pid = pair.cluster.daemon_pid(1).context("the daemon has died")?;
+    let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
+    let line = status.lines().find_map(|line| line.strip_prefix(field)).context("no such field")?;
+    Ok(line.trim_end_matches("kB").trim().parse::<f64>()? * 1.024e-3)
+}
+
+fn median(mut values: Vec<f64>) -> f64 {
+    values.sort_by(f64::total_cmp);
+    values[values.len() / 2]
+}
+
+fn database(directory: &Path, program: &Path) -> Result<()> {
+    let server = PostgreSql::installed().context("PostgreSQL is not installed")?;
+    let application = Application::PostgreSql(server.clone());
+    let spec =
+        PairSpec { timeout: Duration::from_secs(5), ..application.spec(directory, program)? };
+    let mut pair = LaboratoryPair::build(directory, program, spec)?;
+    application.prepare(&pair.disk(0))?;
+    pair.start_all()?;
+    let address = pair.virtual_address();
+    let pgbench = |words: &[&str]| -> Result<String> {
+        let mut command = Command::new(server.bin().join("pgbench"));
+        command.args(words).arg(format!("host={address} port={PORT} user=postgres"));
+        Ok(String::from_utf8(command.output()?.stdout)?)
+    };
+    pair.cluster.lab().as_client(|| pgbench(&["-i", "-s", "10"]))?;
+    refresh(&pair)?;
+    let (mut rates, mut pauses, mut times) = ([vec![], vec![]], [0.0f64; 2], Vec::new());
+    for refreshes in (0..2 * ROUNDS).map(|window| window % 2) {
+        let (place, begun) = (pair.cluster.lab().client_namespace()?, Instant::now());
+        let other = pair.cluster.lab().client_namespace()?;
+        let workload = Workload::start_with(other, application.client(address));
+        let printed = std::thread::scope(|scope| {
+            let load = scope.spawn(|| {
+                place.move_in()?;
+                pgbench(&["-n", "-c", "8", "-T", WINDOW_SECONDS])
+            });
+            std::thread::sleep(Duration::from_millis(500));
+            times.extend((refreshes == 1).then(|| refresh(&pair)).transpose()?);
+            load.join().ok().context("pgbench has failed")?
+        })?;
+        let rate = printed.split_once("tps = ").and_then(|(_, rest)| rest.split(' ').next());
+        rates[refreshes].push(rate.context("pgbench has printed no rate")?.parse()?);
+        pauses[refreshes] = pauses[refreshes].max(workload.stop().longest_gap(begun).as_secs_f64());
+    }
+    let [without, with] = rates.map(median);
+    println!(
+        "pgbench, {ROUNDS} windows of {WINDOW_SECONDS} s: {without:.0} tps without a refresh, \
+         {with:.0} tps with one ({:.2}); a refresh takes {:.2} s; longest pause between two \
+         commits {:.0} ms without, {:.0} ms with",
+        with / without,
+        median(times),
+        pauses[0] * 1e3,
+        pauses[1] * 1e3
+    );
+    Ok(())
+}
+
+fn changes(directory: &Path, program: &Path, is_sparse: bool) -> Result<()> {
+    let spec = PairSpec { timeout: Duration::from_secs(5), ..demo::spec(directory, program)? };
+    let data = spec.replicated.clone().context("the module replicates nothing")?;
+    let mut pair = LaboratoryPair::build(directory, program, spec)?;
+    if is_sparse {
+        fs::File::create(pair.disk(0).join("image"))?.set_len(100_000_000_000)?;
+    }
+    for folder in (0..1_000).filter(|_| !is_sparse).map(|it| pair.disk(0).join(it.to_string())) {
+        fs::create_dir(&folder)?;
+        (0..1_000).try_for_each(|file| fs::write(folder.join(file.to_string()), ""))?;
+    }
+    // The initial sync of a million files may take longer than `start_all` waits.
+    (0..3).try_for_each(|machine| pair.cluster.start(machine))?;
+    pair.bring_to(0, State::Alone, ModuleCommand::Prim { full_resync: false, force: false })?;
+    drop(pair.command(1, ModuleCommand::Second { full_resync: false }));
+    pair.wait_until_whole(Duration::from_mins(20))?;
+    let (before_mb, first) = (resident_mb(&pair, "VmRSS:")?, refresh(&pair)?);
+    let (unchanged, mut times) = (refresh(&pair)?, Vec::new());
+    for round in 0..3 {
+        pair.cluster.lab().machine(0).enter(|| {
+            for piece in 0..1_000 {
+                let place = mix(round * 1_000 + piece) % 1_000_000;
+                let (name, offset) = match is_sparse {
+                    true => ("image".to_owned(), place * 100_000),
+                    false => (format!("{}/{}", place / 1_000, place % 1_000), 0),
+                };
+                let file = fs::File::options().write(true).open(data.join(name))?;
+                file.write_all_at(&vec![1; 100_000], offset)?;
+            }
+            fs::File::create(data.join("last"))?.sync_all()
+        })?;
+        times.push(refresh(&pair)?);
+    }
+    println!(
+        "{}: first refresh {first:.1} s; nothing changed {unchanged:.2} s; 100 MB changed in 1,000 \
+         places {:.2} s; the daemon had {before_mb:.0} MB before, and {:.0} MB at its peak",
+        if is_sparse { "a sparse file of 100 GB" } else { "a million files" },
+        median(times),
+        resident_mb(&pair, "VmHWM:")?
+    );
+    Ok(())
+}

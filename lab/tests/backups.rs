@@ -1,0 +1,250 @@
+//! Tests the frozen copy and the restore points on real daemons, with the real restic. Needs root.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::{Command, Stdio},
+    time::Duration,
+};
+
+use havre_lab::{
+    demo::{self, PORT, application::Application, workload::Workload},
+    machines::{
+        disks::Disks,
+        output_within,
+        pair::{LaboratoryPair, PairSetup, PairSpec},
+    },
+};
+
+use crate::{console_support::comes_true, need, support::program};
+
+pub(crate) const LIMIT: Duration = Duration::from_secs(120);
+/// Lists everything about a tree that a restore must bring back.
+const LISTING: &str = "find t -printf '%p %y %m %U %l\\n' -type f -printf '%s %T@\\n' \
+    -exec cksum {} ';' | sort; [ t/a -ef t/d/also ] && echo linked";
+const TREE: &str = "mkdir -p t/d t/empty; echo one >t/a; ln t/a t/d/also; ln -s ../a t/d/link
+    truncate -s 20M t/sparse; echo end >>t/sparse; head -c 3000000 /dev/urandom >'t/é [*]'
+    mkfifo t/pipe; chown 7 t/a; chmod 4751 t/a; chmod 700 t/d; sync t/a t/sparse t/é*";
+
+/// A running pair whose repository `office` is a folder that both nodes see.
+pub(crate) struct BackupSite {
+    pub(crate) pair: LaboratoryPair,
+    pub(crate) data: PathBuf,
+    pub(crate) directory: tempfile::TempDir,
+}
+
+impl BackupSite {
+    fn with_ledger(disks: Disks) -> Self {
+        let directory = tempfile::tempdir().expect("a directory");
+        let data = directory.path().join("disk/data");
+        fs::create_dir_all(&data).expect("a directory");
+        let spec = demo::ledger_in(&data, program());
+        let spec = PairSpec { timeout: Duration::from_secs(5), excluded: Some("own"), ..spec };
+        Self::start(directory, spec, disks, |_| {})
+    }
+
+    pub(crate) fn start(
+        directory: tempfile::TempDir,
+        spec: PairSpec,
+        disks: Disks,
+        prepare: impl FnOnce(&LaboratoryPair),
+    ) -> Self {
+        need::programs(&["restic"]);
+        let (data, setup) = (spec.replicated.clone(), PairSetup { disks, ..PairSetup::default() });
+        let mut pair = LaboratoryPair::build_on(setup, directory.path(), program(), spec);
+        let started = pair.as_mut().expect("a laboratory");
+        prepare(started);
+        started.start_all().expect("the pair starts");
+        let site = Self { pair: pair.expect("built"), data: data.expect("a directory"), directory };
+        let (location, password) = (site.path("repository"), site.path("password"));
+        fs::write(&password, "open-sesame-7\r\n").expect("a file");
+        site.does(
+            0,
+            &format!("backup repository add office {location} --password-file {password}"),
+        );
+        site
+    }
+
+    pub(crate) fn path(&self, name: &str) -> String {
+        self.directory.path().join(name).display().to_string()
+    }
+
+    pub(crate) fn tries(&self, node: usize, line: &str) -> Result<String, String> {
+        let words = Vec::from_iter(line.split(' '));
+        self.pair.cluster.havre(node, &words).map_err(|error| format!("{error:#}"))
+    }
+
+    #[track_caller]
+    pub(crate) fn does(&self, node: usize, line: &str) -> String {
+        self.tries(node, line).unwrap_or_else(|error| panic!("{error}"))
+    }
+
+    #[track_caller]
+    fn refuses(&self, node: usize, line: &str, why: &str) {
+        let result = self.tries(node, line);
+        assert!(result.as_ref().is_err_and(|text| text.contains(why)), "{why}: {result:?}");
+    }
+
+    /// Runs a script in the replicated directory of a node.
+    #[track_caller]
+    fn shell(&self, node: usize, script: &str) -> String {
+        let mut shell = Command::new("sh");
+        shell.args(["-ec", &format!("cd {}; {script}", self.data.display())]);
+        shell.stdout(Stdio::piped()).stderr(Stdio::piped());
+        let child = self.pair.cluster.spawn(node, &mut shell).expect("a shell");
+        let done = output_within(child, LIMIT).expect("it ends");
+        assert!(done.status.success(), "{script}: {}", String::from_utf8_lossy(&done.stderr));
+        String::from_utf8_lossy(&done.stdout).into_owned()
+    }
+
+    /// Runs a script in the frozen copy of a node.
+    fn frozen(&self, node: usize, script: &str) -> Result<String, String> {
+        let script = format!("cd {}; {script}", self.data.display());
+        let done = self.pair.cluster.havre(node, &["backup", "run", "--", "sh", "-ec", &script]);
+        done.map_err(|error| format!("{error:#}"))
+    }
+
+    /// Runs restic as somebody would who has only the recovery sheet.
+    #[track_caller]
+    pub(crate) fn restic(&self, words: &[&str]) {
+        let mut restic = Command::new("restic");
+        restic.args(["--no-cache", "-r", &self.path("repository"), "-p", &self.path("password")]);
+        let done = restic.args(words).output().expect("restic starts");
+        assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
+    }
+
+    pub(crate) fn points(&self, node: usize) -> Vec<havre_console::backup::points::RestorePoint> {
+        serde_json::from_str(&self.does(node, "backup list --json")).expect("a list")
+    }
+
+    #[track_caller]
+    fn is_protected(&self) {
+        assert!(comes_true(|| self.does(0, "state").contains("verdict        Protected")));
+    }
+}
+
+#[test]
+fn a_point_under_load_undoes_the_destruction_of_every_file() {
+    need::root();
+    let site = BackupSite::with_ledger(Disks::Directories);
+    site.shell(0, TREE);
+    let place = site.pair.cluster.lab().client_namespace().expect("a namespace");
+    let workload = Workload::start(place, (site.pair.virtual_address(), PORT).into());
+    assert!(workload.wait_for(50, LIMIT));
+    for node in [1, 0] {
+        assert_eq!(site.frozen(node, LISTING), Ok(site.shell(0, LISTING)));
+        let written = site.frozen(node, "echo x >t/a");
+        assert!(written.is_err_and(|it| it.contains("Read-only file system")));
+    }
+    site.shell(
+        0,
+        "mv t/d t/e; echo two >>t/e/also; mv t/e t/d; rmdir t/empty; mkdir own; sync t/a",
+    );
+    let (tree, acknowledged) = (site.shell(0, LISTING), workload.acknowledged());
+    assert_eq!(site.frozen(0, &format!("[ ! -e own ]; {LISTING}")), Ok(tree.clone()));
+    assert!(site.does(0, "backup now --name good").contains("node2 has frozen"));
+    let mut records = workload.stop();
+    records.acknowledged.truncate(acknowledged as usize);
+    assert_eq!(site.pair.wait_until_whole(Duration::ZERO).ok(), Some(0));
+
+    site.shell(0, "find t -type f -exec shred -n1 {} +; mv t locked; echo pay >ledger; >own/kept");
+    let into = site.path("old");
+    site.does(1, &format!("backup restore --point good --only t/d --into {into}"));
+    let unpacked = Path::new(&into).join(site.data.strip_prefix("/").expect("absolute"));
+    assert_eq!(fs::read_to_string(unpacked.join("t/d/also")).expect("a file"), "one\ntwo\n");
+    site.refuses(1, "backup restore --point good", "confirm that with --yes");
+    assert!(site.does(1, "backup restore --point latest --yes").contains("Both nodes have"));
+    for node in [0, 1] {
+        assert_eq!(site.shell(node, &format!("[ ! -e locked ]; {LISTING}")), tree);
+    }
+    site.shell(0, "[ -e own/kept ]; [ $(du -k t/sparse | cut -f1) -lt 1000 ]");
+    assert!(comes_true(|| demo::read_back(&site.pair, &Application::Ledger).is_ok()));
+    let found = demo::read_back(&site.pair, &Application::Ledger).expect("it runs");
+    assert_eq!(records.lost(&found).count(), 0);
+    site.does(0, "verify");
+    let names = Vec::from_iter(site.points(0).into_iter().filter_map(|point| point.name));
+    assert_eq!(names, ["before-restore", "good"]);
+    site.restic(&["check", "--read-data"]);
+}
+
+#[test]
+#[ignore = "soak: waits for several intervals"]
+fn scheduled_points_follow_a_failover_and_a_lost_repository_is_reported() {
+    need::root();
+    let mut site = BackupSite::with_ledger(Disks::Directories);
+    let (location, wrong) = (site.path("repository"), site.path("wrong"));
+    fs::write(&wrong, "guess").expect("a file");
+    let add = format!("backup repository add other {location}");
+    site.refuses(0, &format!("{add} --password-file {wrong}"), "wrong password");
+    site.refuses(0, &add, "give its password");
+    site.refuses(0, "backup repository add other rest:http://a:b@localhost/", "--location-file");
+    site.does(0, "backup schedule --to office --every 10s --keep 10s");
+    site.refuses(0, "backup repository remove office", "change its schedule");
+    assert!(comes_true(|| site.does(0, "state").contains("The newest restore point is")));
+
+    fs::rename(&location, site.path("away")).expect("a folder");
+    site.refuses(0, "backup now", "failed on repository office");
+    assert!(comes_true(|| site.does(0, "state").contains("The last attempt has failed: node2")));
+    site.is_protected();
+    fs::rename(site.path("away"), &location).expect("a folder");
+    site.pair.cluster.power_off(1).expect("a power cut");
+    assert!(comes_true(|| !site.does(0, "state").contains("The last attempt")));
+    // Only the newest point is kept.
+    assert!(comes_true(|| site.points(0).iter().all(|point| point.node == "node1")));
+
+    let archive = site.path("support.zip");
+    site.does(0, &format!("snapshot {archive}"));
+    let mut archive = zip::ZipArchive::new(fs::File::open(archive).expect("a file")).expect("zip");
+    for index in 0..archive.len() {
+        let mut content = Vec::new();
+        std::io::copy(&mut archive.by_index(index).expect("a file"), &mut content).expect("reads");
+        assert!(!String::from_utf8_lossy(&content).contains("open-sesame"));
+    }
+}
+
+#[test]
+fn a_mixture_is_never_served_and_a_failed_restore_starts_the_module_again() {
+    need::root();
+    let site = BackupSite::with_ledger(Disks::Directories);
+    site.shell(0, "echo old >a; echo old >z; sync a z");
+    site.does(0, "backup now");
+    // An immutable file makes the restore fail halfway.
+    site.shell(0, "echo new >a; echo new >z; sync a z");
+    site.does(0, "-H * stop");
+    site.does(0, "-H * waitstop");
+    site.shell(0, "chattr +i z");
+    let result = site.tries(0, "backup restore --point latest --no-save --yes");
+    assert_eq!(site.shell(0, "chattr -i z; cat a z"), "old\nnew\n");
+    assert!(result.is_err_and(|it| it.contains("the restore is unfinished")));
+    site.does(0, "prim --force");
+    assert!(comes_true(|| site.does(0, "log -A").contains("holds a mixture")));
+    assert!(!site.pair.status(0).expect("it answers").application);
+    site.does(0, "backup restore --point latest --yes");
+    assert_eq!(site.shell(1, "cat a z"), "old\nold\n");
+
+    let primary = site.pair.wait_until_whole(LIMIT).expect("both serve");
+    site.shell(primary, "echo newer >a; sync a");
+    site.refuses(primary, "backup restore --frozen --no-save --yes", "no complete frozen copy");
+    let primary = site.pair.wait_until_whole(LIMIT).expect("the module runs again");
+    assert_eq!(site.frozen(1 - primary, "cat a"), Ok("newer\n".to_owned()));
+    site.shell(primary, "rm a; sync .");
+    site.does(1 - primary, "backup restore --frozen --no-save --yes");
+    assert_eq!(site.shell(primary, "cat a"), "newer\n");
+}
+
+#[test]
+#[ignore = "soak: fills a disk"]
+fn the_frozen_copy_gives_way_to_replication() {
+    need::disks();
+    let site = BackupSite::with_ledger(Disks::Two);
+    let free_mib = || site.shell(1, "df -m --output=avail . | tail -1").trim().parse::<u64>();
+    let part_mib = free_mib().expect("a number") * 35 / 100;
+    let grow = |name| format!("yes | head -c {part_mib}M >{name}; sync {name}");
+    site.shell(0, &grow("one"));
+    site.frozen(1, "[ -s one ]").expect("there is room");
+    site.shell(0, &grow("two"));
+    assert!(site.does(1, "log").contains("the frozen copy for backups was removed"));
+    site.refuses(0, "backup now", "too little room for the frozen copy");
+    assert_eq!(site.pair.wait_until_whole(Duration::ZERO).ok(), Some(0));
+    assert!(!site.does(1, "log").contains("No space"));
+}

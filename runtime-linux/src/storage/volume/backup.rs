@@ -1,0 +1,183 @@
+//! A module's data as a backup or a restore sees them. This code runs in the command's process, not
+//! in the daemon.
+
+use std::{
+    ffi::OsStr,
+    fs, io,
+    os::{
+        fd::AsFd as _,
+        unix::{ffi::OsStrExt as _, fs::MetadataExt as _},
+    },
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context as _, Result, ensure};
+use havre_core::config::module::{ReplicatedKind, RfsConfig};
+use havre_replication::{
+    files::{
+        directories::ReplicatedDirectories,
+        exclusions::{ExcludedEntries, HOUSEKEEPING},
+    },
+    frozen::{
+        CopyProgress,
+        folder::{self, FROZEN_DATA, STAGING},
+        restore::{self, RestoreMark},
+    },
+    fs::OpenFor,
+};
+use havre_runtime::{system::store::create_private_dir, volume::block::IMAGE_NAME};
+use rustix::{
+    fs::{CWD, StatVfsMountFlags},
+    mount::{
+        MountPropagationFlags, MoveMountFlags, OpenTreeFlags, UnmountFlags, mount_change,
+        move_mount, open_tree, unmount,
+    },
+    thread::UnshareFlags,
+};
+
+use super::{fs::root_handle, readonly, restrict::restrict};
+use crate::{fuse, process::namespace};
+
+/// The replicated directories that take part in a backup or a restore.
+#[derive(Debug)]
+pub struct BackedUpData<'a> {
+    pub rfs: &'a RfsConfig,
+    pub directories: Vec<PathBuf>,
+}
+
+/// Where the data of a restore come from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RestoreSource {
+    /// Each directory was unpacked, with its whole path, below its [`staging_of`] folder.
+    Staging,
+    FrozenCopy,
+}
+
+pub fn staging_of(directory: &Path) -> PathBuf {
+    directory.join(OsStr::from_bytes(HOUSEKEEPING)).join(STAGING)
+}
+
+impl BackedUpData<'_> {
+    /// Runs `job` on a thread for which each directory shows its frozen copy, read-only. Programs
+    /// that the thread starts see the same. Fails unless the frozen copy had the given token from
+    /// beginning to end.
+    pub fn with_frozen_copy<T: Send>(
+        &self,
+        token: u64,
+        job: impl FnOnce() -> Result<T> + Send,
+    ) -> Result<T> {
+        let covered = self.directories.iter().map(|directory| {
+            let is_served =
+                fuse::mounted_at(directory)?.is_some_and(|it| fuse::is_replicated(&it.kind));
+            Ok(is_served || readonly::is_covered(directory)?)
+        });
+        let covered = covered.collect::<io::Result<Vec<bool>>>()?;
+        namespace::on_own_thread(|| {
+            namespace::unshare(UnshareFlags::FS | UnshareFlags::NEWNS)
+                .context("cannot create a mount namespace: run the command as root")?;
+            // A failover must not change what the job sees.
+            mount_change("/", MountPropagationFlags::PRIVATE | MountPropagationFlags::REC)?;
+            let mut views = Vec::new();
+            for (directory, is_covered) in self.directories.iter().zip(covered) {
+                let place = || format!("cannot show the frozen copy at {}", directory.display());
+                if is_covered {
+                    unmount(directory.canonicalize()?, UnmountFlags::DETACH).with_context(place)?;
+                }
+                let root = root_handle(directory).with_context(place)?;
+                views.push((directory, root, show_frozen_copy(directory).with_context(place)?));
+            }
+            let check = || {
+                views.iter().try_for_each(|(directory, root, identity)| {
+                    ensure!(
+                        folder::token_of(&**root) == Some(token)
+                            && identity_of(directory).ok() == Some(*identity),
+                        "the frozen copy of {} was removed or changed while it was read: check the \
+                         free space there, and try again",
+                        directory.display()
+                    );
+                    Ok(())
+                })
+            };
+            check()?;
+            let result = job();
+            check().and(result)
+        })
+    }
+
+    /// Returns whether an interrupted restore has left a mixture of files.
+    pub fn is_mixture(&self) -> bool {
+        self.directories.iter().any(|directory| {
+            let mark = root_handle(directory).and_then(|root| RestoreMark::of(&*root));
+            matches!(mark, Ok(Some(RestoreMark::Unfinished)))
+        })
+    }
+
+    pub fn has_complete_frozen_copy(&self) -> bool {
+        let token = |directory: &PathBuf| folder::token_of(&*root_handle(directory).ok()?);
+        let tokens = Vec::from_iter(self.directories.iter().map(token));
+        tokens.iter().all(|token| token.is_some() && *token == tokens[0])
+    }
+
+    /// Creates empty staging folders. The frozen copy is removed if its room may be needed.
+    pub fn prepare_staging(&self, needed_bytes: u64) -> Result<()> {
+        for directory in &self.directories {
+            let prepare = || {
+                let root = root_handle(directory)?;
+                folder::remove_own(&*root, STAGING.as_bytes())?;
+                let needed_bytes = needed_bytes.saturating_mul(2) + folder::reserve_bytes(&*root);
+                if root.free_bytes().is_some_and(|free| free < needed_bytes) {
+                    folder::remove(&*root)?;
+                }
+                create_private_dir(&staging_of(directory))
+            };
+            prepare().with_context(|| {
+                format!("{} must exist and be writable on this node", directory.display())
+            })?;
+        }
+        Ok(())
+    }
+
+    pub fn remove_staging(&self) -> io::Result<()> {
+        let remove = |it: &PathBuf| folder::remove_own(&*root_handle(it)?, STAGING.as_bytes());
+        self.directories.iter().try_for_each(remove)
+    }
+
+    /// Replaces the live data. The module must be stopped.
+    pub fn restore(&self, source: RestoreSource, progress: CopyProgress<'_>) -> Result<()> {
+        let top = match self.rfs.disk.kind {
+            ReplicatedKind::Block => IMAGE_NAME.as_bytes(),
+            ReplicatedKind::Directory => b"",
+        };
+        let (mut roots, mut sources) = (Vec::new(), Vec::new());
+        for config in self.rfs.directories.iter().filter(|it| self.directories.contains(&it.dir)) {
+            let root = root_handle(&config.dir)?;
+            let path = match source {
+                RestoreSource::FrozenCopy => FROZEN_DATA.as_bytes().to_vec(),
+                RestoreSource::Staging => {
+                    let whole_path = config.dir.as_os_str().as_bytes();
+                    [HOUSEKEEPING, b"/", STAGING.as_bytes(), whole_path].concat()
+                }
+            };
+            let from = root.open(&path, OpenFor::Entries).and_then(|it| it.status(top).map(|_| it));
+            let missing = || format!("the restore point has no data for {}", config.dir.display());
+            sources.push((u8::try_from(roots.len())?, from.with_context(missing)?));
+            roots.push((root, ExcludedEntries::new(config)?));
+        }
+        Ok(restore::restore(&ReplicatedDirectories::new(roots), &sources, top, progress)?)
+    }
+}
+
+/// Mounts the frozen copy over its directory, and returns the identity of what is shown there.
+fn show_frozen_copy(directory: &Path) -> io::Result<(u64, u64)> {
+    let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
+    let view = open_tree(CWD, directory.join(FROZEN_DATA), flags)?;
+    // The view is read-only before it is attached, so the daemon never takes it for a way to write.
+    restrict(view.as_fd(), StatVfsMountFlags::RDONLY, MountPropagationFlags::PRIVATE)?;
+    let flags = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH | MoveMountFlags::MOVE_MOUNT_T_SYMLINKS;
+    move_mount(&view, c"", CWD, directory, flags)?;
+    identity_of(directory)
+}
+
+fn identity_of(directory: &Path) -> io::Result<(u64, u64)> {
+    fs::metadata(directory).map(|it| (it.dev(), it.ino()))
+}
