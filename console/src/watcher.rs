@@ -100,7 +100,9 @@ async fn follow_agent(
         if std::mem::replace(&mut signatures, present) != signatures {
             reread.notify_one();
         }
-        let (snapshot, about) = (Arc::new(NodeSnapshot::of(now, status)), about.clone());
+        let mut snapshot = NodeSnapshot::of(now, status);
+        havre_runtime::volume::frozen::restoring::correct(console.state_dir(), &mut snapshot.node);
+        let (snapshot, about) = (Arc::new(snapshot), about.clone());
         let answer = NodeAnswer { snapshot, about, confirmed, taken_ms, clock_offset_ms: Some(0) };
         report(Ok(answer)).await.ok()?;
         // Right after an event the cluster status has not been updated yet, so it may wrongly look

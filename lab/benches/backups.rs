@@ -121,6 +121,8 @@ fn changes(directory: &Path, program: &Path, is_sparse: bool) -> Result<()> {
     pair.bring_to(0, State::Alone, ModuleCommand::Prim { full_resync: false, force: false })?;
     drop(pair.command(1, ModuleCommand::Second { full_resync: false }));
     pair.wait_until_whole(Duration::from_mins(20))?;
+    let since = |node| pair.status(node).map(|status| status.since);
+    let in_sync_since = [since(0), since(1)];
     let (before_mb, first) = (resident_mb(&pair, "VmRSS:")?, refresh(&pair)?);
     let (unchanged, mut times) = (refresh(&pair)?, Vec::new());
     for round in 0..3 {
@@ -138,6 +140,7 @@ fn changes(directory: &Path, program: &Path, is_sparse: bool) -> Result<()> {
         })?;
         times.push(refresh(&pair)?);
     }
+    ensure!([since(0), since(1)] == in_sync_since, "the pair has not stayed in sync");
     println!(
         "{}: first refresh {first:.1} s; nothing changed {unchanged:.2} s; 100 MB changed in 1,000 \
          places {:.2} s; the daemon had {before_mb:.0} MB before, and {:.0} MB at its peak",

@@ -2,6 +2,7 @@
 
 use std::{
     fs,
+    io::{BufRead as _, BufReader},
     path::{Path, PathBuf},
     process::{Command, Stdio},
     time::Duration,
@@ -21,9 +22,10 @@ use crate::{console_support::comes_true, need, support::program};
 pub(crate) const LIMIT: Duration = Duration::from_secs(120);
 /// Lists everything about a tree that a restore must bring back.
 const LISTING: &str = "find t -printf '%p %y %m %U %l\\n' -type f -printf '%s %T@\\n' \
-    -exec cksum {} ';' | sort; [ t/a -ef t/d/also ] && echo linked";
+    -exec cksum {} ';' | sort | cat -v; [ t/a -ef t/d/also ] && echo linked";
 const TREE: &str = "mkdir -p t/d t/empty; echo one >t/a; ln t/a t/d/also; ln -s ../a t/d/link
     truncate -s 20M t/sparse; echo end >>t/sparse; head -c 3000000 /dev/urandom >'t/é [*]'
+    ln -s $(printf 'caf\\351') t/latin
     mkfifo t/pipe; chown 7 t/a; chmod 4751 t/a; chmod 700 t/d; sync t/a t/sparse t/é*";
 
 /// A running pair whose repository `office` is a folder that both nodes see.
@@ -119,7 +121,9 @@ impl BackupSite {
 
     #[track_caller]
     fn is_protected(&self) {
-        assert!(comes_true(|| self.does(0, "state").contains("verdict        Protected")));
+        assert!(comes_true(|| self
+            .does(0, "state --json")
+            .contains(r#""protection": "protected""#)));
     }
 }
 
@@ -216,6 +220,11 @@ fn a_mixture_is_never_served_and_a_failed_restore_starts_the_module_again() {
     let result = site.tries(0, "backup restore --point latest --no-save --yes");
     assert_eq!(site.shell(0, "chattr -i z; cat a z"), "old\nnew\n");
     assert!(result.is_err_and(|it| it.contains("the restore is unfinished")));
+    assert!(site.does(0, "state").contains("data not up to date"));
+    site.refuses(0, "prim --force", "holds a mixture");
+    // The mark on the data disk suffices, even if the state directory has lost its note.
+    let note = site.pair.cluster.state_dir(0).join("volume/demo/restore-unfinished");
+    fs::remove_file(note).expect("it exists");
     site.does(0, "prim --force");
     assert!(comes_true(|| site.does(0, "log -A").contains("holds a mixture")));
     assert!(!site.pair.status(0).expect("it answers").application);
@@ -233,12 +242,68 @@ fn a_mixture_is_never_served_and_a_failed_restore_starts_the_module_again() {
 }
 
 #[test]
+fn killed_commands_neither_change_a_frozen_copy_nor_leave_the_application_down() {
+    need::root();
+    let site = BackupSite::with_ledger(Disks::Directories);
+    let (go, begun) = (site.path("go"), site.path("begun"));
+    let spawn = |node, words: &[&str]| {
+        let mut havre = Command::new(program());
+        havre.arg("--state-dir").arg(site.pair.cluster.own_state_dir(node)).args(words);
+        site.pair.cluster.spawn(node, havre.stdout(Stdio::piped())).expect("it starts")
+    };
+    site.does(0, "backup now");
+    let script = format!(">{begun}; until [ -e {go} ]; do sleep 0.1; done");
+    let mut run = spawn(1, &["backup", "run", "--", "sh", "-c", &script]);
+    assert!(comes_true(|| Path::new(&begun).exists()));
+    run.kill().and_then(|()| run.wait()).expect("it is killed");
+    site.refuses(1, "backup run -- true", "another backup or restore");
+    fs::write(go, "").expect("a file");
+
+    let mut restore = spawn(0, &["backup", "restore", "--point", "latest", "--yes"]);
+    let mut steps = BufReader::new(restore.stdout.take().expect("a pipe")).lines();
+    assert!(steps.any(|line| line.is_ok_and(|it| it.contains("is stopped"))));
+    site.does(0, "backup cancel");
+    assert!(!restore.wait().expect("it ends").success());
+    site.pair.wait_until_whole(LIMIT).expect("the module runs again");
+}
+
+#[test]
+#[ignore = "soak: fills two disks"]
+fn a_frozen_copy_of_reflinks_never_makes_an_overwrite_fail() {
+    need::disks();
+    need::programs(&["mkfs.xfs", "mkfs.btrfs"]);
+    let directory = tempfile::tempdir().expect("a directory");
+    let spec = demo::spec(directory.path(), program()).expect("a module");
+    let spec = PairSpec { timeout: Duration::from_secs(5), ..spec };
+    let (top, data) = (directory.path().to_owned(), spec.replicated.clone().expect("a directory"));
+    let site = BackupSite::start(directory, spec, Disks::Directories, |pair| {
+        for (node, kind) in ["xfs", "btrfs"].into_iter().enumerate() {
+            let (image, data) = (top.join(kind).display().to_string(), data.display());
+            let make =
+                format!("truncate -s 1500M {image}; mkfs.{kind} -q {image}; mount {image} {data}");
+            let child = pair.cluster.spawn(node, Command::new("sh").args(["-ec", &make]));
+            assert!(child.and_then(|mut it| it.wait()).is_ok_and(|status| status.success()));
+        }
+    });
+    let write =
+        |text| format!("yes {text} | dd of=db bs=1M count=750 iflag=fullblock conv=notrunc,fsync");
+    site.shell(0, &write("one"));
+    (0..2).for_each(|node| drop(site.frozen(node, "[ -s db ]").expect("reflinks need no room")));
+    site.shell(0, &write("two"));
+    for node in 0..2 {
+        let log = site.does(node, "log");
+        assert!(log.contains("was removed") && !log.contains("No space"), "{log}");
+    }
+    assert_eq!(site.pair.wait_until_whole(Duration::ZERO).ok(), Some(0));
+}
+
+#[test]
 #[ignore = "soak: fills a disk"]
 fn the_frozen_copy_gives_way_to_replication() {
     need::disks();
     let site = BackupSite::with_ledger(Disks::Two);
     let free_mib = || site.shell(1, "df -m --output=avail . | tail -1").trim().parse::<u64>();
-    let part_mib = free_mib().expect("a number") * 35 / 100;
+    let part_mib = free_mib().expect("a number") * 30 / 100;
     let grow = |name| format!("yes | head -c {part_mib}M >{name}; sync {name}");
     site.shell(0, &grow("one"));
     site.frozen(1, "[ -s one ]").expect("there is room");

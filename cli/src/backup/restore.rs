@@ -9,7 +9,8 @@ use std::{
 
 use anyhow::{Context as _, Result, bail, ensure};
 use havre_console::backup::{
-    points::{BEFORE_RESTORE, RestorePoint},
+    WorkerReport,
+    points::{BEFORE_RESTORE, RAW_NAMES, RestorePoint},
     restic::{Restic, pattern_of},
 };
 use havre_core::{
@@ -17,7 +18,7 @@ use havre_core::{
     generation::CopyState,
     status::{ModuleStatus, Phase, State},
 };
-use havre_linux::storage::volume::backup::{BackedUpData, RestoreSource, staging_of};
+use havre_linux::storage::volume::backup::{BackedUpData, RestoreSource, raw_names, staging_of};
 use havre_runtime::{
     api::{client::AdminClient, sequence},
     events::time::now_ms,
@@ -27,7 +28,7 @@ use havre_runtime::{
 };
 use tokio::time::sleep;
 
-use super::work::{LockedModule, progress, step};
+use super::work::{LockedModule, progress, report, step};
 use crate::block_on;
 
 const POLL: Duration = Duration::from_millis(100);
@@ -66,7 +67,10 @@ fn unpack(restic: &Restic<'_>, point: &RestorePoint, path: &Path, into: &Path) -
     let include = format!("--include={}", pattern_of(path));
     let words = ["restore", "--no-lock", &include].into_iter().chain(sparse).map(OsStr::new);
     let rest = ["--target".as_ref(), into.as_os_str(), "--".as_ref(), point.id.as_ref()];
-    restic.run_in(Path::new("/"), &Vec::from_iter(words.chain(rest))).map(drop)
+    restic.run_in(Path::new("/"), &Vec::from_iter(words.chain(rest)))?;
+    let Some(description) = &point.raw_names else { return Ok(()) };
+    let raw = restic.run(&["dump", "--no-lock", "--", description, &format!("/{RAW_NAMES}")])?;
+    Ok(raw_names::repair(into, &serde_json::from_slice::<Vec<_>>(&raw)?)?)
 }
 
 /// Unpacks one file or folder. A relative path begins in the point's only directory.
@@ -117,10 +121,16 @@ impl ModuleRestore<'_> {
         }
         self.restic.map_or(Ok(()), |restic| module.unlock(restic.repository))?;
         let nodes = block_on(self.nodes())?;
+        let names = nodes[0].1.peers.iter().map(|peer| peer.name.as_str());
+        let names = [module.membership.name()].into_iter().chain(names).zip(&nodes);
+        let running = names.filter(|(_, (_, status))| !is_stopped(status));
+        report(&WorkerReport::Stopped(running.map(|(name, _)| name.to_owned()).collect()));
         let mut lock = None;
         let prepared = block_on(self.stop(&nodes)).and_then(|()| {
             lock = Some(restoring::lock(&module.notes)?);
-            self.prepare(&data)
+            let is_saved = self.prepare(&data)?;
+            restoring::note_unfinished(&module.notes)?;
+            Ok(is_saved)
         });
         let is_saved = match prepared {
             Ok(is_saved) => is_saved,
@@ -130,6 +140,7 @@ impl ModuleRestore<'_> {
                 return Err(error.context("nothing was restored, and the data are as they were"));
             }
         };
+        report(&WorkerReport::Stopped(Vec::new()));
         step("The files are being replaced.".to_owned());
         let source = self.point.map_or(RestoreSource::FrozenCopy, |_| RestoreSource::Staging);
         let (mut written, mut shown_at) = (0, Instant::now());
@@ -141,6 +152,7 @@ impl ModuleRestore<'_> {
             }
             Ok(())
         });
+        restored.iter().for_each(|()| restoring::forget_unfinished(&module.notes));
         drop((data.remove_staging(), lock));
         restored.context(
             "the restore is unfinished, and the module is stopped. Remove the cause and repeat the \
@@ -245,7 +257,7 @@ impl ModuleRestore<'_> {
                 || begun.elapsed() > STEP_LIMIT
                 || is_stopped(&status) && begun.elapsed() > REACTION;
             ensure!(!has_failed, "the application does not start; {}", trouble(&status));
-            if status.state == State::Alone && status.phase == Phase::Ready {
+            if matches!(status.state, State::Alone | State::Prim) && status.phase == Phase::Ready {
                 break;
             }
             sleep(POLL).await;

@@ -13,11 +13,17 @@ use std::{
 use anyhow::{Context as _, Result, bail, ensure};
 use havre_console::backup::{
     BackupJob, BackupPlan, BackupRepository, BackupTask, WorkerReport,
-    points::{POINT_TAG, PointListing, RestorePoint},
+    points::{POINT_TAG, PointListing, RAW_NAMES, RestorePoint},
     restic::{Restic, pattern_of},
 };
 use havre_core::{config::module::RfsConfig, status::ModuleStatus};
-use havre_linux::{process::priority, storage::volume::backup::BackedUpData};
+use havre_linux::{
+    process::priority,
+    storage::volume::backup::{
+        BackedUpData,
+        raw_names::{self, RawEntry},
+    },
+};
 use havre_runtime::{
     api::client::AdminClient,
     events::time::now_ms,
@@ -42,12 +48,12 @@ pub(super) struct LockedModule {
     /// The module's folder in the state directory.
     pub(super) notes: PathBuf,
     state_dir: PathBuf,
-    membership: ClusterMembership,
-    _lock: File,
+    pub(super) membership: ClusterMembership,
+    lock: File,
 }
 
 /// Reports to the daemon. The job continues if the daemon has gone.
-fn report(report: &WorkerReport) {
+pub(super) fn report(report: &WorkerReport) {
     let line = serde_json::to_string(report).unwrap_or_default();
     let _ = writeln!(io::stdout(), "{line}");
 }
@@ -61,10 +67,7 @@ pub(super) fn progress(text: String) {
 }
 
 pub(super) fn transfer<'a>(repository: &'a BackupRepository, state_dir: &Path) -> Restic<'a> {
-    Restic {
-        progress: &|read| progress(format!("restic has read {}.", bytes(read))),
-        ..Restic::new(repository, state_dir, TRANSFER_STALL_LIMIT)
-    }
+    Restic { progress: &progress, ..Restic::new(repository, state_dir, TRANSFER_STALL_LIMIT) }
 }
 
 /// Runs `havre backup work`.
@@ -135,11 +138,16 @@ pub(super) fn run_program(
     let (moment, _) = block_on(freeze(&module.client, &name, &skipped, &drop))?;
     let (program, arguments) = words.split_first().context("name a program after --")?;
     let working_directory = std::env::current_dir()?;
+    // The program inherits the lock, so no refresh can begin even if this process is killed.
+    rustix::io::fcntl_setfd(&module.lock, rustix::io::FdFlags::empty())?;
     let status = module.data(&skipped).with_frozen_copy(moment.token, || {
         // The working directory is entered again, because it may lie in the live data.
         let status = Command::new(program).args(arguments).current_dir(&working_directory).status();
         status.with_context(|| format!("cannot start {}", program.display()))
-    })?;
+    });
+    // The program may have left a child behind.
+    module.lock.unlock()?;
+    let status = status?;
     let code = status.code().or(status.signal().map(|signal| 128 + signal));
     Ok(ExitCode::from(code.and_then(|code| u8::try_from(code).ok()).unwrap_or(FAILURE)))
 }
@@ -161,7 +169,7 @@ impl LockedModule {
             );
         }
         let client = AdminClient::of(&state_dir).on_behalf(caller);
-        Ok(Self { name: name.to_owned(), client, rfs, notes, state_dir, membership, _lock: lock })
+        Ok(Self { name: name.to_owned(), client, rfs, notes, state_dir, membership, lock })
     }
 
     pub(super) fn data(&self, skipped: &[PathBuf]) -> BackedUpData<'_> {
@@ -198,8 +206,9 @@ impl LockedModule {
         let (restic, data) = (transfer(repository, &self.state_dir), self.data(skipped));
         let name = if let BackupTask::Point { name } = task { name.as_deref() } else { None };
         let point = self.new_point(&restic, &data, (moment.time_ms, name), &status);
-        let point = data.with_frozen_copy(moment.token, || self.store_data(&restic, point))?;
-        self.store_description(&restic, &point)?;
+        let stored = data.with_frozen_copy(moment.token, || self.store_data(&restic, point))?;
+        self.store_description(&restic, &stored)?;
+        let (point, _) = stored;
         report(&WorkerReport::Stored(point.clone()));
         if matches!(task, BackupTask::Proof) {
             let uncached = Restic { cache: None, ..restic };
@@ -227,6 +236,7 @@ impl LockedModule {
             generation: status.lineage.current.map(|it| it.to_string()).unwrap_or_default(),
             bytes: 0,
             directories: data.directories.clone(),
+            raw_names: None,
         }
     }
 
@@ -254,7 +264,7 @@ impl LockedModule {
         &self,
         restic: &Restic<'_>,
         point: RestorePoint,
-    ) -> Result<RestorePoint> {
+    ) -> Result<(RestorePoint, Vec<RawEntry>)> {
         let own = point
             .directories
             .iter()
@@ -268,31 +278,33 @@ impl LockedModule {
         }
         let summary = self.store(restic, &point, (Path::new("/"), "havre-data"), &words)?;
         let id = summary["snapshot_id"].as_str().unwrap_or_default().to_owned();
-        Ok(RestorePoint {
-            id,
-            bytes: summary["total_bytes_processed"].as_u64().unwrap_or(0),
-            ..point
-        })
+        let bytes = summary["total_bytes_processed"].as_u64().unwrap_or(0);
+        let raw = raw_names::find(&point.directories)?;
+        Ok((RestorePoint { id, bytes, ..point }, raw))
     }
 
     /// Stores the module's package and `cluster.xml`. Only this makes the data a restore point.
     pub(super) fn store_description(
         &self,
         restic: &Restic<'_>,
-        point: &RestorePoint,
+        (point, raw): &(RestorePoint, Vec<RawEntry>),
     ) -> Result<()> {
         let folder = self.notes.join("description");
         let packed = ModuleFolders::of(&self.state_dir).pack_active(&self.name)?;
-        let files = [
+        let mut files = vec![
             (format!("{}.safe", self.name), packed.context("the module was removed")?.1.to_zip()?),
             ("cluster.xml".to_owned(), self.membership.bundle().cluster_xml.clone().into_bytes()),
         ];
-        create_private_dir(&folder)?;
-        files.iter().try_for_each(|(name, content)| write_private(&folder.join(name), content))?;
         let RestorePoint { id, generation, bytes: size, .. } = point;
         let mut tags = format!("{POINT_TAG},data={id},generation={generation},bytes={size}");
         tags.extend(point.name.iter().map(|name| format!(",name={name}")));
-        let names = ["--".to_owned()].into_iter().chain(files.map(|(name, _)| name));
+        if !raw.is_empty() {
+            files.push((RAW_NAMES.to_owned(), serde_json::to_vec(raw)?));
+            tags += &format!(",{RAW_NAMES}");
+        }
+        create_private_dir(&folder)?;
+        files.iter().try_for_each(|(name, content)| write_private(&folder.join(name), content))?;
+        let names = ["--".to_owned()].into_iter().chain(files.into_iter().map(|(name, _)| name));
         let stored =
             self.store(restic, point, (&folder, &tags), &Vec::from_iter(names.map(Into::into)));
         fs::remove_dir_all(&folder)?;

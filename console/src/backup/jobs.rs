@@ -9,7 +9,10 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
-use havre_core::status::{ModuleStatus, Phase, Refusal, RefusalCode, State};
+use havre_core::{
+    effect::ModuleCommand,
+    status::{ModuleStatus, Phase, Refusal, RefusalCode, State},
+};
 use havre_runtime::{
     api::{client::ClientError, routes::Caller},
     events::time::now_ms,
@@ -29,7 +32,7 @@ use super::{
     points::{BEFORE_RESTORE, RestorePoint},
     repository,
 };
-use crate::{cluster_status::ClusterStatus, context::Console, exchange};
+use crate::{cluster_status::ClusterStatus, commands, context::Console, exchange};
 
 const ACTIVITY: &str = "backup/activity/";
 /// A reason is cut to this many characters, because the shared settings have a limited size.
@@ -71,6 +74,8 @@ pub enum WorkerReport {
     Step(String),
     Progress(String),
     Stored(RestorePoint),
+    /// The nodes on which the module must be started if the job is interrupted from now on.
+    Stopped(Vec<String>),
     Failed(String),
 }
 
@@ -298,13 +303,14 @@ async fn run(console: &Console, job: &BackupJob, makes_point: bool) -> Result<()
     let (mut input, output) = child.stdin.take().zip(child.stdout.take()).context("pipes")?;
     input.write_all(&serde_json::to_vec(job)?).await?;
     drop(input);
-    let (mut lines, mut failure) = (BufReader::new(output).lines(), None);
+    let (mut lines, mut failure, mut stopped) = (BufReader::new(output).lines(), None, Vec::new());
     while let Some(line) = lines.next_line().await? {
         match serde_json::from_str(&line)? {
             WorkerReport::Stored(point) if makes_point => {
                 store(console, &newest_key(&job.module), &point).await;
             }
             WorkerReport::Stored(_) => {}
+            WorkerReport::Stopped(nodes) => stopped = nodes,
             WorkerReport::Failed(why) => failure = Some(anyhow!(why)),
             WorkerReport::Step(step) => {
                 let mut jobs = jobs(console);
@@ -321,6 +327,11 @@ async fn run(console: &Console, job: &BackupJob, makes_point: bool) -> Result<()
     let status = child.wait().await?;
     match failure {
         None if status.success() => Ok(()),
+        None if !stopped.is_empty() => {
+            let caller = Caller(job.caller.clone());
+            commands::give(console, &caller, &job.module, ModuleCommand::Start, &stopped).await;
+            bail!("the restore was interrupted ({status}), and the module starts again unchanged")
+        }
         None if matches!(job.task, BackupTask::Restore { .. }) => bail!(
             "the restore was interrupted ({status}), and the module may be stopped: repeat the \
              restore, or run `havre -H \"*\" start -m {}` to continue without it",

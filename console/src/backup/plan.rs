@@ -140,8 +140,9 @@ pub(super) async fn set(
         let old = of(console, module).filter(|old| old.repository == plan.repository);
         plan.since_ms = old.map_or_else(now_ms, |old| old.since_ms);
     }
+    let before = of(console, module).map(|plan| plan.repository);
     console.shared.set(&format!("{PREFIX}{module}"), &wanted).await?;
-    if wanted.is_none() {
+    if wanted.is_none() || wanted.as_ref().map(|plan| &plan.repository) != before.as_ref() {
         console.shared.remove(&jobs::failure_key(module)).await?;
     }
     let what = wanted.map_or("--off".to_owned(), |plan| format!("--to {}", plan.repository));

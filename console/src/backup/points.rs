@@ -23,6 +23,8 @@ use super::{BackupPlan, restic::Restic};
 pub const POINT_TAG: &str = "havre-point";
 /// The name of the point that a restore makes first.
 pub const BEFORE_RESTORE: &str = "before-restore";
+/// The tag of a description that holds names which restic cannot store, and the file with them.
+pub const RAW_NAMES: &str = "raw-names.json";
 const DAY_MS: u64 = 86_400_000;
 /// The maximum number of entries that are returned for one folder.
 pub(super) const ENTRIES_MAX: usize = 1_000;
@@ -40,6 +42,8 @@ pub struct RestorePoint {
     pub generation: String,
     pub bytes: u64,
     pub directories: Vec<PathBuf>,
+    /// The id of the description, if that holds the file [`RAW_NAMES`].
+    pub raw_names: Option<String>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -119,6 +123,8 @@ impl PointListing {
                 generation: description.value("generation")?.to_owned(),
                 bytes: description.value("bytes")?.parse().ok()?,
                 directories: data.paths.clone(),
+                raw_names: Some(description.id.clone())
+                    .filter(|_| description.tags.iter().any(|tag| tag == RAW_NAMES)),
             })
         };
         let mut points = Vec::from_iter(snapshots.iter().filter_map(point));

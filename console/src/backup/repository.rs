@@ -57,10 +57,10 @@ impl BackupRepository {
     }
 
     pub(super) fn without_secrets(&self, text: &str) -> String {
-        // A short value of a variable, such as a region, is no secret and would garble the text.
-        let keys = self.environment.values().map(String::as_str).filter(|it| it.len() >= 12);
-        let secrets = Self::password_in(&self.location).into_iter().chain([&*self.password]);
-        secrets.chain(keys).fold(text.to_owned(), |text, secret| text.replace(secret, "***"))
+        // restic prints neither of these, and a short value such as a region would garble the text.
+        let keys = self.environment.values().chain([&self.password]).filter(|it| it.len() >= 12);
+        let secrets = keys.map(String::as_str).chain(Self::password_in(&self.location));
+        secrets.fold(text.to_owned(), |text, secret| text.replace(secret, "***"))
     }
 
     pub fn shown_location(&self) -> String {
@@ -126,6 +126,14 @@ fn checked(new: NewRepository) -> Result<BackupRepository> {
     ensure!(
         (location.starts_with('/') || location.contains(':')) && !location.contains('\n'),
         "the location must be an absolute path, or begin with a kind such as rest: or sftp:"
+    );
+    // restic would misread such a password, and print parts of it.
+    let in_location = BackupRepository::password_in(&location).unwrap_or_default();
+    let is_code = |rest: &str| rest.get(..2).is_some_and(|it| u8::from_str_radix(it, 16).is_ok());
+    ensure!(
+        !in_location.contains(['/', '?', '#', ' ']) && in_location.split('%').skip(1).all(is_code),
+        "the password in the location must be percent-encoded: write %2F for /, %3F for ?, %23 for \
+         #, %20 for a space and %25 for %"
     );
     let mut environment = BTreeMap::new();
     for (number, line) in (1..).zip(lines.lines().map(str::trim)) {
@@ -228,13 +236,13 @@ mod tests {
         let repository = checked(NewRepository {
             name: "office".into(),
             location: "\u{feff}rest:https://shop:open@door@example.org/shop\r\n".into(),
-            password: "sesame\r\n".into(),
+            password: "open-sesame-7\r\n".into(),
             environment: "# keys\r\nexport KEY=\"0123456789abcdef\"\r\n\r\nZONE=eu\r\n".into(),
             append_only: false,
         });
         let repository = repository.expect("it is valid");
         assert_eq!(repository.shown_location(), "rest:https://shop:***@example.org/shop");
-        let quoted = repository.without_secrets("open@door sesame 0123456789abcdef eu");
+        let quoted = repository.without_secrets("open@door open-sesame-7 0123456789abcdef eu");
         assert_eq!(quoted, "*** *** *** eu");
     }
 }

@@ -14,6 +14,8 @@ use std::{
 
 use anyhow::{Context as _, Result, anyhow, bail};
 
+use havre_runtime::terminal;
+
 use super::BackupRepository;
 
 const POLL: Duration = Duration::from_millis(20);
@@ -29,8 +31,8 @@ pub struct Restic<'a> {
     pub cache: Option<PathBuf>,
     /// restic is ended if it makes no progress for this long.
     pub stall_limit: Duration,
-    /// Is told how many bytes restic has read so far.
-    pub progress: &'a (dyn Fn(u64) + Sync),
+    /// Is told how much restic has read, and what it complains about while it retries.
+    pub progress: &'a (dyn Fn(String) + Sync),
 }
 
 impl<'a> Restic<'a> {
@@ -85,12 +87,11 @@ impl<'a> Restic<'a> {
             let quoted = scope.spawn(|| self.quote(errors));
             (self.wait(&mut child), taken.join(), quoted.join().unwrap_or_default())
         });
-        let verb = arguments.first().map(|it| it.to_string_lossy()).unwrap_or_default();
         match status? {
             Some(status) if status.success() => {
                 taken.map_err(|_| anyhow!("a reader has failed"))?
             }
-            Some(status) => bail!("restic {verb} failed on repository {name} ({status}): {quoted}"),
+            Some(status) => bail!("restic failed on repository {name} ({status}): {quoted}"),
             None => bail!(
                 "repository {name} has not responded for {} s: check its server and the network. \
                  {quoted}",
@@ -110,7 +111,7 @@ impl<'a> Restic<'a> {
             let read = counters.ok().and_then(|it| it.split_whitespace().nth(1)?.parse().ok());
             if let Some(read) = read.filter(|read| *read >= counted + PROGRESS_BYTES) {
                 (counted, moved_at) = (read, Instant::now());
-                (self.progress)(read);
+                (self.progress)(format!("restic has read {}.", terminal::bytes(read)));
             }
             std::thread::sleep(POLL);
         }
@@ -126,7 +127,9 @@ impl<'a> Restic<'a> {
                 if quoted.len() == 2 * QUOTED_LINES {
                     quoted.remove(QUOTED_LINES);
                 }
-                quoted.push(String::from_iter(line.chars().take(QUOTED_CHARACTERS)));
+                let line = String::from_iter(line.chars().take(QUOTED_CHARACTERS));
+                (self.progress)(format!("restic says: {line}"));
+                quoted.push(line);
             }
         }
         quoted.join(" / ")

@@ -54,6 +54,7 @@ fn the_points_survive_ransomware_and_the_loss_of_both_nodes() {
     has_the_sale(site);
 
     (0..2).try_for_each(|node| site.replace(node)).expect("fresh servers");
+    (0..2).try_for_each(|node| site.install_program(node)).expect("the package");
     give(site, 0, &from_sheet);
     backup.section("Recover a lost site").run(site);
     has_the_sale(site);

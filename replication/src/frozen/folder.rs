@@ -118,8 +118,8 @@ impl FrozenCopy {
         let directory = &**live.root(0)?;
         let (is_first, housekeeping) = (!exists(directory), subfolder(directory, HOUSEKEEPING)?);
         let has_reflinks = has_reflinks(&*housekeeping);
-        if is_first && !has_reflinks {
-            check_room(&live, top)?;
+        if is_first {
+            check_room(&live, Some(top).filter(|_| !has_reflinks))?;
         }
         let folder = subfolder(&*housekeeping, FROZEN)?;
         let data = (subfolder(&*folder, b"data")?, ExcludedEntries::default());
@@ -144,7 +144,9 @@ pub fn token_of(directory: &dyn FileHandle) -> Option<u64> {
 pub fn remove(directory: &dyn FileHandle) -> io::Result<()> {
     let Some(folder) = found(directory.open(FOLDER, OpenFor::Entries))? else { return Ok(()) };
     unseal(&*folder)?;
-    remove_own(directory, FROZEN)
+    remove_own(directory, FROZEN)?;
+    // btrfs and XFS free the blocks of removed files only in the background.
+    directory.sync_file_system()
 }
 
 /// Renames the staging folder to [`DISCARDED`], so that its removal cannot disturb a later restore.
@@ -164,18 +166,23 @@ pub fn remove_own(directory: &dyn FileHandle, name: &[u8]) -> io::Result<()> {
 }
 
 /// Returns how much of a file system is left to replication. The frozen copy is removed if less
-/// than this is free, and it stops growing at twice this amount.
+/// than this is free, and it stops growing at twice this amount. With reflinks even an overwrite
+/// needs space, so the reserve must outlast what a fast application writes during the removal.
 pub fn reserve_bytes(directory: &dyn FileHandle) -> u64 {
-    directory.total_bytes().map_or(0, |total| (total / 20).clamp(16 << 20, 16 << 30))
+    directory.total_bytes().map_or(0, |total| (total / 20).clamp(256 << 20, 16 << 30))
 }
 
-fn check_room(live: &ReplicatedDirectories, top: &[u8]) -> io::Result<()> {
-    let (directory, top) = (&**live.root(0)?, Location::new(0, top));
-    let mut needed = 2 * reserve_bytes(directory) + live.status(&top)?.map_or(0, |it| it.allocated);
-    links::walk(live, &top, &mut |_, status| {
-        needed += status.allocated / u64::from(status.links.max(1));
-        true
-    })?;
+/// `copied` is the path whose data need room a second time.
+fn check_room(live: &ReplicatedDirectories, copied: Option<&[u8]>) -> io::Result<()> {
+    let directory = &**live.root(0)?;
+    let mut needed = 2 * reserve_bytes(directory);
+    if let Some(top) = copied.map(|path| Location::new(0, path)) {
+        needed += live.status(&top)?.map_or(0, |it| it.allocated);
+        links::walk(live, &top, &mut |_, status| {
+            needed += status.allocated / u64::from(status.links.max(1));
+            true
+        })?;
+    }
     match directory.free_bytes().filter(|free| *free < needed) {
         Some(free) => {
             let text = format!("{} MiB are needed, and {} MiB are free", needed >> 20, free >> 20);

@@ -41,7 +41,7 @@ use axum::{
 };
 use havre_core::{
     config::module::RuleProtocol,
-    effect::{Answer, Command},
+    effect::{Answer, Command, ModuleCommand},
     event::EventLevel,
     filter::{explain::PacketQuestion, hash::PacketSource},
     ids::ModuleId,
@@ -75,7 +75,7 @@ use crate::{
         filter::{FilterReader, FilterStatus},
         store::StoreError,
     },
-    volume::{bandwidth, quarantine::QuarantineRecords},
+    volume::{bandwidth, frozen::restoring, quarantine::QuarantineRecords},
 };
 
 /// The number of log entries that are returned by default.
@@ -242,7 +242,8 @@ impl From<AgentGone> for RefusedRequest {
 }
 
 async fn status(State(api): State<Arc<Api>>) -> Result<Json<NodeSnapshot>, RefusedRequest> {
-    let node = api.inbox.status().await?;
+    let mut node = api.inbox.status().await?;
+    restoring::correct(&api.state_dir, &mut node);
     let filters = filters(&api, &node).await;
     let names = node.modules.iter().map(|module| module.name.clone());
     let paused =
@@ -340,6 +341,12 @@ async fn give_command(
         let text = format!("\"{module_command}\" is not an order"); // Stored name.
         return Err(RefusedRequest::not_found(RefusalCode::UnknownCommand, text));
     };
+    // The data path would refuse too, but only after this node had made the other copy outdated.
+    if matches!(module_command, ModuleCommand::Prim { .. })
+        && restoring::is_unfinished(&api.state_dir, name)
+    {
+        return Err(RefusedRequest::new(StatusCode::CONFLICT, restoring::UNFINISHED_TEXT));
+    }
     let command = match &query.by {
         Some(by) => Command::ModuleBy { module, command: module_command, detector: by.clone() },
         None => Command::Module { module, command: module_command },

@@ -17,7 +17,7 @@ use std::{
     sync::{
         Arc,
         atomic::Ordering,
-        mpsc::{Receiver, Sender, channel},
+        mpsc::{Receiver, RecvTimeoutError, Sender, channel},
     },
     task::Waker,
     time::Duration,
@@ -44,7 +44,10 @@ use crate::events::time::now_ms;
 pub type FolderOpener = fn(&Path) -> io::Result<Handle>;
 
 /// How often the free space is checked while a frozen copy exists and the data path is busy.
-const ROOM_PERIOD: Duration = Duration::from_millis(100);
+const ROOM_PERIOD: Duration = Duration::from_millis(10);
+/// How long the data path waits in each turn while the removal of the frozen copy loses the race
+/// for the last free space. A slow write is better than a failed one.
+const REMOVAL_WAIT: Duration = Duration::from_millis(200);
 
 /// The data of one role of a data path.
 pub struct FrozenSetup<'a> {
@@ -70,6 +73,8 @@ pub struct FrozenKeeper {
     equal_at_ms: u64,
     /// When to check the free space. It is `None` if there is no frozen copy.
     room_check_at: Option<Instant>,
+    /// Reports the end of the removal that is under way.
+    removal: Option<Receiver<io::Result<u64>>>,
     pub event: Option<VolumeEvent>,
 }
 
@@ -90,6 +95,7 @@ impl FrozenKeeper {
             results: channel(),
             last_result: Ok(0),
             equal_at_ms: 0,
+            removal: None,
             event: None,
         }
     }
@@ -119,7 +125,7 @@ impl FrozenKeeper {
         let all = (0..=u8::MAX).zip(&self.worker.directories);
         let roots = all.filter(|(_, path)| !request.skipped.contains(path)).map(|(root, _)| root);
         refresh.begin(FrozenScope { roots: roots.collect(), top: self.top });
-        self.room_check_at = Some(now);
+        (self.room_check_at, self.removal) = (Some(now), None);
         true
     }
 
@@ -170,14 +176,22 @@ impl FrozenKeeper {
         if self.room_check_at.is_none_or(|at| at > now) {
             return;
         }
+        if let Some(removal) = &self.removal {
+            let wait = self.worker.short_of_room(75).map_or(Duration::ZERO, |_| REMOVAL_WAIT);
+            if !matches!(removal.recv_timeout(wait), Err(RecvTimeoutError::Timeout)) {
+                (self.room_check_at, self.removal) = (None, None);
+            }
+            return;
+        }
         self.room_check_at = Some(now + ROOM_PERIOD);
-        if let Some(full) = self.worker.short_of_room(1) {
+        if let Some(full) = self.worker.short_of_room(100) {
             self.event = Some(VolumeEvent::Warning(format!(
                 "{} is nearly full, so the frozen copy for backups was removed: free some space",
                 full.display()
             )));
-            self.room_check_at = None;
-            self.worker.start(FrozenJob::Remove, channel().0);
+            let (ended, removal) = channel();
+            self.worker.start(FrozenJob::Remove, ended);
+            (self.room_check_at, self.removal) = (Some(now), Some(removal));
         }
     }
 }

@@ -383,16 +383,16 @@ impl StreamConnection {
 
     /// Lends the input buffer to the caller, with the range that holds [`input`](Self::input).
     pub fn lend_input(&mut self) -> (BytesMut, Range<usize>) {
-        let arrived = self.input.start..self.input.buffer.len();
-        (std::mem::take(&mut self.input.buffer), arrived)
+        let IncomingBytes { buffer, start } = std::mem::take(&mut self.input);
+        let arrived = start..buffer.len();
+        (buffer, arrived)
     }
 
-    /// Takes back the buffer from [`lend_input`](Self::lend_input), and consumes `used` bytes of
-    /// its input.
-    pub fn return_input(&mut self, input: BytesMut, used: usize) {
+    /// Takes back the buffer from [`lend_input`](Self::lend_input), whose bytes before `start` have
+    /// been consumed. A connection that is closed meanwhile need not get its buffer back.
+    pub fn return_input(&mut self, buffer: BytesMut, start: usize) {
         assert!(self.input.buffer.is_empty(), "nothing is read while the buffer is lent");
-        self.input.buffer = input;
-        self.consume(used);
+        self.input = IncomingBytes { buffer, start };
     }
 
     /// Continues with another buffer, because the caller keeps the one that it borrowed. `pending`

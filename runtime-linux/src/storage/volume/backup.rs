@@ -1,6 +1,8 @@
 //! A module's data as a backup or a restore sees them. This code runs in the command's process, not
 //! in the daemon.
 
+pub mod raw_names;
+
 use std::{
     ffi::OsStr,
     fs, io,

@@ -347,7 +347,7 @@ impl TargetDataPath {
         self.input(TargetInput::BatchEnd);
         if let Some(connection) = &mut self.peer.connection {
             match Arc::try_unwrap(input) {
-                Ok(input) => connection.return_input(input, used - arrived.start),
+                Ok(input) => connection.return_input(input, used),
                 Err(shared) => {
                     if self.spare_inputs.is_empty() {
                         self.spare_inputs.extend(huge_pages::buffers(INPUT_BYTES));

@@ -56,7 +56,9 @@ pub(super) fn restore_mark(
 /// Call this when the images have been relabelled.
 pub(super) fn clear_restore_marks(settings: &BlockSettings) -> io::Result<()> {
     let Some(open) = settings.system.open_folder else { return Ok(()) };
-    folders(settings).try_for_each(|folder| RestoreMark::clear(&*open(folder)?))
+    folders(settings).try_for_each(|folder| RestoreMark::clear(&*open(folder)?))?;
+    restoring::forget_unfinished(&settings.notes);
+    Ok(())
 }
 
 fn folders(settings: &BlockSettings) -> impl Iterator<Item = &Path> {

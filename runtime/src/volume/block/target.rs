@@ -124,7 +124,7 @@ fn take_frames(target: &mut ServedTarget) -> Result<bool, ReplicationError> {
         target.take(message, payload)?;
     }
     if let Some(connection) = &mut target.host.peer.connection {
-        connection.return_input(input, used);
+        connection.return_input(input, arrived.start + used);
     }
     Ok(used > 0)
 }

@@ -7,12 +7,49 @@ use std::{
     path::Path,
 };
 
+use havre_core::{
+    generation::CopyState,
+    status::{NodeStatus, State},
+};
 use havre_replication::frozen::restore::RestoreMark;
 
 use super::FolderOpener;
-use crate::system::store::open_private;
+use crate::{
+    system::store::{open_private, write_private},
+    volume::block::BlockSettings,
+};
 
 const LOCK: &str = "restore.lock";
+/// A note that repeats the mark [`RestoreMark::Unfinished`] for the API, which cannot wait for the
+/// data disk. The module's record learns of a restore only at the next start.
+const NOTE: &str = "restore-unfinished";
+pub const UNFINISHED_TEXT: &str = "a restore on this node is unfinished, so its copy holds a \
+    mixture of old and restored files: repeat `havre backup restore`, or start the module on both \
+    nodes to continue with the other node's data";
+
+pub fn note_unfinished(notes: &Path) -> io::Result<()> {
+    write_private(&notes.join(NOTE), &[])
+}
+
+/// Call this when no directory has the mark any more.
+pub fn forget_unfinished(notes: &Path) {
+    // The note almost never exists.
+    let _ = std::fs::remove_file(notes.join(NOTE));
+}
+
+pub fn is_unfinished(state_dir: &Path, module: &str) -> bool {
+    BlockSettings::notes_of(state_dir, module).join(NOTE).exists()
+}
+
+/// Corrects the status of the stopped modules whose restore is unfinished.
+pub fn correct(state_dir: &Path, node: &mut NodeStatus) {
+    for module in node.modules.iter_mut().filter(|module| module.state == State::Stop) {
+        if is_unfinished(state_dir, &module.name) {
+            (module.up_to_date, module.lineage.copy) = (false, CopyState::Inconsistent);
+            module.problem = Some(UNFINISHED_TEXT.to_owned());
+        }
+    }
+}
 
 /// Keeps the module from starting on this node until the file is closed. `notes` is the module's
 /// folder in the state directory.

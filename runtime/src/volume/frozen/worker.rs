@@ -58,10 +58,11 @@ impl FrozenWorker {
         Self { directories, is_cancelled: false.into(), places, copy, desk, waker }
     }
 
-    /// Returns a directory that has a frozen copy and less free space than this many reserves.
-    pub(super) fn short_of_room(&self, reserves: u64) -> Option<&PathBuf> {
+    /// Returns a directory that has a frozen copy and less free space than this share of its
+    /// reserve.
+    pub(super) fn short_of_room(&self, percent: u64) -> Option<&PathBuf> {
         let is_short = |root: &dyn FileHandle| {
-            root.free_bytes().is_some_and(|free| free < reserves * folder::reserve_bytes(root))
+            root.free_bytes().is_some_and(|free| free < folder::reserve_bytes(root) / 100 * percent)
                 && folder::exists(root)
         };
         self.directories.get(self.places.roots().position(is_short)?)
@@ -91,7 +92,7 @@ impl FrozenWorker {
             }
             if unchecked_bytes > UNCHECKED_BYTES_MAX {
                 unchecked_bytes = 0;
-                if let Some(full) = self.short_of_room(2) {
+                if let Some(full) = self.short_of_room(200) {
                     let text = format!("{} is nearly full", full.display());
                     return Err(io::Error::new(ErrorKind::StorageFull, text));
                 }

@@ -121,6 +121,15 @@ fn bytes_pass_in_both_directions() {
 }
 
 #[test]
+fn a_connection_can_be_closed_while_its_input_is_lent() {
+    let (mut a, mut b) = pair(&ConnectionSecurity::Plain, &ConnectionSecurity::Plain);
+    exchange(&mut a, &mut b);
+    assert_eq!(b.lend_input().1.len(), 1);
+    b.finish();
+    b.discard().expect("the peer is still there");
+}
+
+#[test]
 fn bytes_pass_under_tls() {
     let cluster = TestCa::new();
     let (mut a, mut b) =

@@ -147,8 +147,10 @@ impl BackupRun {
             let done = match step {
                 RefreshStep::Seal => self.seal(maker, worker),
                 RefreshStep::Pass { changes, .. } => worker.copy(changes, &mut |_| {
-                    let passed = Duration::from_micros(self.below(unit_us_max));
-                    self.now += passed;
+                    // A disk may stall at any time, but during a hold that matters most.
+                    let stalls = self.below(if self.held_since.is_some() { 10 } else { 300 }) == 0;
+                    let passed = self.below(if stalls { 400_000 } else { unit_us_max });
+                    self.now += Duration::from_micros(passed);
                     self.during_pass(maker, calm)
                 }),
             };

@@ -258,6 +258,7 @@ impl VolumeThread {
             let cleared = root_handle(dir).and_then(|root| RestoreMark::clear(&*root));
             cleared.map_err(|error| VolumeError::at(dir, error))?;
         }
+        restoring::forget_unfinished(&self.settings.state_dir);
         Ok(())
     }
 
