@@ -91,7 +91,7 @@ fn perform_job(state_dir: &Path, job: &BackupJob) -> Result<()> {
         BackupTask::Point { .. } | BackupTask::Proof => {
             let (module, repository) = (module()?, repository()?);
             // The application comes first. A failure only leaves the usual priority.
-            let _ = rustix::process::nice(19);
+            let _ = rustix::process::nice(10);
             module.make_point(repository, skipped, &job.task)?;
             let plan = job.plan.as_ref().filter(|plan| plan.repository == repository.name);
             plan.filter(|_| !repository.append_only).map_or(Ok(()), |plan| {
