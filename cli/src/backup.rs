@@ -13,6 +13,8 @@
 mod archive;
 #[cfg(target_os = "linux")]
 mod freezing;
+#[cfg(target_os = "linux")]
+mod locks;
 mod repository;
 #[cfg(target_os = "linux")]
 mod restore;

@@ -172,6 +172,31 @@ fn a_point_under_load_undoes_the_destruction_of_every_file() {
 }
 
 #[test]
+fn the_lock_of_a_living_program_is_respected_and_does_not_stop_the_application() {
+    need::root();
+    let site = BackupSite::with_ledger(Disks::Directories);
+    site.shell(0, "echo old >a; sync a");
+    site.does(0, "backup now");
+    // `restic key passwd` holds an exclusive lock while it waits for the new password. The nodes
+    // have this host's name, but they cannot see its processes.
+    let mut restic = Command::new("restic");
+    restic.args(["--no-cache", "-r", &site.path("repository"), "-p", &site.path("password")]);
+    restic.args(["key", "passwd"]).stdin(Stdio::piped()).stderr(Stdio::null());
+    let mut holder = restic.stdout(Stdio::null()).spawn().expect("restic starts");
+    let locks = || fs::read_dir(site.path("repository/locks")).expect("a folder").count();
+    assert!(comes_true(|| locks() == 1));
+    let point = site.tries(0, "backup now");
+    let restore = site.tries(0, "backup restore --point latest --yes");
+    holder.kill().and_then(|()| holder.wait()).expect("restic ends");
+    assert!(point.is_err_and(|it| it.contains("is already locked")));
+    assert!(restore.is_err_and(|it| it.contains("--no-save") && !it.contains("is stopped")));
+    assert_eq!(locks(), 1);
+    site.shell(0, "echo new >a; sync a");
+    site.does(0, "backup restore --point latest --no-save --yes");
+    assert_eq!(site.shell(0, "cat a"), "old\n");
+}
+
+#[test]
 #[ignore = "soak: waits for several intervals"]
 fn scheduled_points_follow_a_failover_and_a_lost_repository_is_reported() {
     need::root();

@@ -36,6 +36,7 @@ const POLL: Duration = Duration::from_millis(100);
 const STEP_LIMIT: Duration = Duration::from_mins(15);
 /// How long a command may be refused, or may have no visible effect.
 const REACTION: Duration = Duration::from_secs(15);
+const CANNOT_SAVE: &str = "the present data cannot be saved; --no-save restores without that";
 
 pub(super) struct ModuleRestore<'a> {
     pub(super) module: &'a LockedModule,
@@ -119,7 +120,12 @@ impl ModuleRestore<'_> {
         for left in module.data(&data.directories).directories {
             step(format!("{} is not backed up, so it stays as it is.", left.display()));
         }
-        self.restic.map_or(Ok(()), |restic| module.unlock(restic.repository))?;
+        if let Some(restic) = self.restic {
+            let locks = module.locks_of(restic.repository)?;
+            if self.saves_first {
+                locks.ensure_writable().context(CANNOT_SAVE)?;
+            }
+        }
         let nodes = block_on(self.nodes())?;
         let names = nodes[0].1.peers.iter().map(|peer| peer.name.as_str());
         let names = [module.membership.name()].into_iter().chain(names).zip(&nodes);
@@ -209,7 +215,7 @@ impl ModuleRestore<'_> {
             let point = module.new_point(restic, data, (now_ms(), Some(BEFORE_RESTORE)), &status);
             let saved = module.store_data(restic, point);
             let saved = saved.and_then(|point| module.store_description(restic, &point));
-            saved.context("the present data cannot be saved; --no-save restores without that")?;
+            saved.context(CANNOT_SAVE)?;
         } else if self.saves_first {
             step("This node has no consistent data that could be saved first.".to_owned());
         }

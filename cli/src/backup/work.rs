@@ -34,7 +34,7 @@ use havre_runtime::{
     volume::block::BlockSettings,
 };
 
-use super::{STALL_LIMIT, archive, freezing::freeze, restore, summaries};
+use super::{STALL_LIMIT, archive, freezing::freeze, locks::LiveLocks, restore, summaries};
 use crate::{DaemonTarget, FAILURE, ModuleArg, block_on, meant, with_client};
 
 /// How long a transfer may make no progress. restic itself retries for several minutes.
@@ -162,10 +162,13 @@ impl LockedModule {
         let rfs = installed.config.rfs.with_context(|| format!("{name} replicates no data"))?;
         let notes = BlockSettings::notes_of(&state_dir, name);
         create_private_dir(&notes)?;
-        let lock = open_private(&notes.join("backup.lock"))?;
+        let path = notes.join("backup.lock");
+        let lock = open_private(&path)?;
         if let Err(TryLockError::WouldBlock) = lock.try_lock() {
             bail!(
-                "another backup or restore of {name} is running on this node: wait until it ends"
+                "another backup or restore of {name} is running on this node: wait until it ends. \
+                 It may be a program of `havre backup run`; `fuser -v {}` lists its processes",
+                path.display()
             );
         }
         let client = AdminClient::of(&state_dir).on_behalf(caller);
@@ -184,9 +187,9 @@ impl LockedModule {
         format!("{:016x}", self.membership.cluster().0)
     }
 
-    /// Removes the locks of dead processes. It also shows early that the repository responds.
-    pub(super) fn unlock(&self, repository: &BackupRepository) -> Result<()> {
-        Restic::new(repository, &self.state_dir, STALL_LIMIT).run(&["unlock"]).map(drop)
+    /// Returns the repository's locks. It also shows early that the repository responds.
+    pub(super) fn locks_of(&self, repository: &BackupRepository) -> Result<LiveLocks> {
+        LiveLocks::read(&Restic::new(repository, &self.state_dir, STALL_LIMIT))
     }
 
     fn make_point(
@@ -195,7 +198,7 @@ impl LockedModule {
         skipped: &[PathBuf],
         task: &BackupTask,
     ) -> Result<()> {
-        self.unlock(repository)?;
+        self.locks_of(repository)?.ensure_writable()?;
         let (moment, status) = block_on(freeze(&self.client, &self.name, skipped, &progress))?;
         step(format!(
             "{} has frozen the data: {} were copied, and writes waited for {} ms.",
@@ -318,9 +321,14 @@ impl LockedModule {
         let restic = transfer(repository, &self.state_dir);
         let listing = PointListing::read(&restic, &self.name)?;
         let expired = listing.expired(&self.cluster(), plan, now_ms());
-        if !expired.is_empty() {
+        if expired.is_empty() {
+            return Ok(());
+        }
+        if self.locks_of(repository)?.is_empty() {
             restic.run(&[&["forget", "--prune", "--"], &expired[..]].concat())?;
             step("The expired restore points were removed.".to_owned());
+        } else {
+            step("The repository is in use, so expired points are removed later.".to_owned());
         }
         Ok(())
     }
