@@ -75,10 +75,12 @@ fn database(directory: &Path, program: &Path) -> Result<()> {
     pair.cluster.lab().as_client(|| pgbench(&["-i", "-s", "10"]))?;
     refresh(&pair)?;
     let (mut rates, mut pauses, mut times) = ([vec![], vec![]], [0.0f64; 2], Vec::new());
+    let mut last = 0;
     for refreshes in (0..2 * ROUNDS).map(|window| window % 2) {
         let (place, begun) = (pair.cluster.lab().client_namespace()?, Instant::now());
         let other = pair.cluster.lab().client_namespace()?;
-        let workload = Workload::start_with(other, application.client(address));
+        let workload =
+            Workload::start_paced(other, application.client(address), Duration::ZERO, last);
         let printed = std::thread::scope(|scope| {
             let load = scope.spawn(|| {
                 place.move_in()?;
@@ -90,7 +92,10 @@ fn database(directory: &Path, program: &Path) -> Result<()> {
         })?;
         let rate = printed.split_once("tps = ").and_then(|(_, rest)| rest.split(' ').next());
         rates[refreshes].push(rate.context("pgbench has printed no rate")?.parse()?);
-        pauses[refreshes] = pauses[refreshes].max(workload.stop().longest_gap(begun).as_secs_f64());
+        let records = workload.stop();
+        ensure!(records.acknowledged.len() > 100, "the client has hardly committed");
+        last = records.last;
+        pauses[refreshes] = pauses[refreshes].max(records.longest_gap(begun).as_secs_f64());
     }
     let [without, with] = rates.map(median);
     println!(

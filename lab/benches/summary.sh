@@ -9,6 +9,8 @@ set -eu
 [ $# = 3 ] || { echo "usage: $0 PROGRAM OLDER_PROGRAM DIRECTORY" >&2; exit 2; }
 new=$1 old=$2
 work=$(mktemp -d "$3/havre-summary.XXXXXX")
+# PostgreSQL runs under its own user.
+chmod 755 "$work"
 memory=$(mktemp -d /dev/shm/havre-summary.XXXXXX)
 
 remove_memory_disks() {
