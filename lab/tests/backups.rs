@@ -319,7 +319,8 @@ fn a_frozen_copy_of_reflinks_never_makes_an_overwrite_fail() {
         let log = site.does(node, "log");
         assert!(log.contains("was removed") && !log.contains("No space"), "{log}");
     }
-    assert_eq!(site.pair.wait_until_whole(Duration::ZERO).ok(), Some(0));
+    let whole = site.pair.wait_until_whole(Duration::ZERO).ok();
+    assert_eq!(whole, Some(0), "{}{}", site.does(0, "log"), site.does(1, "log"));
 }
 
 #[test]
