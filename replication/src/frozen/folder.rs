@@ -169,7 +169,7 @@ pub fn remove_own(directory: &dyn FileHandle, name: &[u8]) -> io::Result<()> {
 /// than this is free, and it stops growing at twice this amount. With reflinks even an overwrite
 /// needs space, so the reserve must outlast what a fast application writes during the removal.
 pub fn reserve_bytes(directory: &dyn FileHandle) -> u64 {
-    directory.total_bytes().map_or(0, |total| (total / 20).clamp(256 << 20, 16 << 30))
+    directory.total_bytes().map_or(0, |total| (total / 100).clamp(256 << 20, 16 << 30))
 }
 
 /// `copied` is the path whose data need room a second time.
