@@ -15,6 +15,8 @@ use std::{
         unix::ffi::OsStrExt as _,
     },
     path::{Path, PathBuf},
+    sync::{Arc, Mutex, PoisonError},
+    time::{Duration, Instant},
 };
 
 use havre_core::replication::record::Location;
@@ -24,7 +26,7 @@ use rustix::io::Errno;
 use super::{
     entries,
     fs::{descriptor, magic_path},
-    ways::{AccessPath, FileSystemPlace, MountEntry, MountNamespace, resolved},
+    ways::{AccessPath, FileSystemPlace, MountEntry, MountNamespace, namespaces, resolved},
 };
 use crate::fuse;
 
@@ -76,14 +78,46 @@ fn describe(point: &Path, process: &Path) -> String {
     }
 }
 
+/// A loop device's path, plus its `backing_file` and `diskseq` from sysfs. The value thus changes
+/// when the device is attached again.
+type AttachedLoop = (PathBuf, Vec<u8>);
+
+/// The mounts and the writable loop devices of this machine.
+pub(super) struct KernelTables {
+    pub(super) namespaces: Vec<MountNamespace>,
+    loops: Vec<AttachedLoop>,
+}
+
+impl KernelTables {
+    pub(super) fn read() -> Self {
+        // Unlike /sys/block, this table omits the unused loop devices, which can be thousands.
+        let table = fs::read_to_string("/proc/partitions").unwrap_or_default();
+        let writable = |name| {
+            let read = |fact| fs::read(Path::new("/sys/block").join(name).join(fact));
+            let facts = [read("loop/backing_file").ok()?, read("diskseq").unwrap_or_default()];
+            let is_read_only = read("ro").is_ok_and(|flag| flag.starts_with(b"1"));
+            (!is_read_only).then(|| (Path::new("/dev").join(name), facts.concat()))
+        };
+        let names = table.split_whitespace().filter(|word| word.starts_with("loop"));
+        Self { namespaces: namespaces(), loops: names.filter_map(writable).collect() }
+    }
+
+    /// Like [`read`](Self::read), but reuses a result that is younger than `max_age`. All modules
+    /// scan at about the same time, and the cost grows with the processes, mounts and devices.
+    pub(super) fn recent(max_age: Duration) -> Arc<Self> {
+        static RECENT: Mutex<Option<(Instant, Arc<KernelTables>)>> = Mutex::new(None);
+        let mut recent = RECENT.lock().unwrap_or_else(PoisonError::into_inner);
+        recent.take_if(|(at, _)| at.elapsed() >= max_age);
+        Arc::clone(&recent.get_or_insert_with(|| (Instant::now(), Arc::new(Self::read()))).1)
+    }
+}
+
 /// The search for kernel writers. It caches the results that need a walk of the replicated
 /// directories, because a walk is slow.
 #[derive(Debug, Default)]
 pub(super) struct KernelWriterSearch {
-    /// Whether each loop device leads to a replicated file. The key is the device's name, plus its
-    /// `backing_file` and `diskseq` from sysfs. The key thus changes when the device is attached
-    /// again.
-    loops: BTreeMap<(PathBuf, Vec<u8>), bool>,
+    /// Whether each loop device leads to a replicated file.
+    loops: BTreeMap<AttachedLoop, bool>,
     /// Where each overlay's upper layer was found, if the mount table gives only a relative path.
     /// The key is the overlay's device number and the relative path.
     layers: BTreeMap<(String, PathBuf), Option<Location>>,
@@ -92,11 +126,11 @@ pub(super) struct KernelWriterSearch {
 impl KernelWriterSearch {
     pub(super) fn scan(
         &mut self,
-        namespaces: &[MountNamespace],
+        KernelTables { namespaces, loops }: &KernelTables,
         places: &ReplicatedDirectories,
         located: &[FileSystemPlace],
     ) -> Vec<KernelWriter> {
-        [self.loop_devices(places), self.overlays(namespaces, places, located)].concat()
+        [self.loop_devices(loops, places), self.overlays(namespaces, places, located)].concat()
     }
 
     /// Returns the overlays whose upper layer lies in a backing directory.
@@ -152,21 +186,16 @@ impl KernelWriterSearch {
         found
     }
 
-    fn loop_devices(&mut self, places: &ReplicatedDirectories) -> Vec<KernelWriter> {
+    fn loop_devices(
+        &mut self,
+        attached: &[AttachedLoop],
+        places: &ReplicatedDirectories,
+    ) -> Vec<KernelWriter> {
         let earlier = std::mem::take(&mut self.loops);
-        // Unlike /sys/block, this table omits the unused loop devices, which can be thousands.
-        let table = fs::read_to_string("/proc/partitions").unwrap_or_default();
-        for name in table.split_whitespace().filter(|word| word.starts_with("loop")) {
-            let read = |fact| fs::read(Path::new("/sys/block").join(name).join(fact));
-            let Ok(file) = read("loop/backing_file") else { continue };
-            if read("ro").is_ok_and(|flag| flag.starts_with(b"1")) {
-                continue;
-            }
-            let device = Path::new("/dev").join(name);
-            let key = (device, [file, read("diskseq").unwrap_or_default()].concat());
+        for key in attached {
             // If the check fails, the next scan repeats it.
-            let verdict = earlier.get(&key).copied().or_else(|| is_replicated(&key.0, places));
-            self.loops.extend(verdict.map(|verdict| (key, verdict)));
+            let verdict = earlier.get(key).copied().or_else(|| is_replicated(&key.0, places));
+            self.loops.extend(verdict.map(|verdict| (key.clone(), verdict)));
         }
         let writers = self.loops.iter().filter(|(_, is_replicated)| **is_replicated);
         writers.map(|((device, _), _)| KernelWriter::Loop(device.clone())).collect()
@@ -179,6 +208,12 @@ pub(super) fn nested_mounts(
     directories: &[PathBuf],
     places: &ReplicatedDirectories,
 ) -> Vec<KernelWriter> {
+    // Most namespaces have no mount on top of Havre's, and then no path needs to be resolved.
+    let own: BTreeSet<_> =
+        mounts.iter().filter(|it| fuse::is_replicated(&it.kind)).map(|it| &it.id).collect();
+    if mounts.iter().all(|mount| !own.contains(&mount.parent)) {
+        return Vec::new();
+    }
     let directories: Vec<PathBuf> = directories.iter().map(|path| resolved(path)).collect();
     let inside = |path: &Path| {
         directories.iter().zip(0..=u8::MAX).find_map(|(directory, root)| {
@@ -208,9 +243,7 @@ pub(super) fn nested_mounts(
             .is_ok_and(|image| is_replicated(Path::new(image.trim_end()))),
     };
     let diverts = |mount: &&MountEntry| {
-        is_replicated(&mount.point)
-            && mounts.iter().any(|it| it.id == mount.parent && fuse::is_replicated(&it.kind))
-            && !is_safe(mount)
+        own.contains(&mount.parent) && is_replicated(&mount.point) && !is_safe(mount)
     };
     let nested = |mount: &MountEntry| KernelWriter::Nested {
         point: mount.point.clone(),

@@ -45,6 +45,7 @@ use self::{
 use super::{
     detached,
     elsewhere::{self, CoveringHalt, UncoveredPath},
+    kernel_writers::KernelTables,
     offline_changes::{before_now, changed_since, entries_changed_since},
     settings::VolumeSettings,
     users::{self, ForeignProcess, OwnProcesses},
@@ -275,7 +276,7 @@ impl ForeignWriterSearch {
             self.wait_for_link_walk();
         }
         self.scan_processes();
-        self.begin_kernel_scan(Arc::new(ways::namespaces()));
+        self.begin_kernel_scan(Arc::new(KernelTables::read()));
         self.kernel.wait(kernel_scan::DURATION_MAX);
         if self.has_foreign_writers() || open > 0 {
             self.report_unwatched_changes();
@@ -290,9 +291,9 @@ impl ForeignWriterSearch {
             self.names = NameWatch::new(&self.places).ok();
         }
         self.watch_invisible_users();
-        let namespaces = ways::recent_namespaces(PERIOD / 2);
-        self.open_elsewhere = elsewhere::uncovered(&namespaces, &self.located);
-        self.begin_kernel_scan(namespaces);
+        let tables = KernelTables::recent(PERIOD / 2);
+        self.open_elsewhere = elsewhere::uncovered(&tables.namespaces, &self.located);
+        self.begin_kernel_scan(tables);
         self.kernel.wait(PERIOD / 4);
         self.is_exposed |= !self.open_elsewhere.is_empty();
         // Watches do not report memory mappings, so the processes must be scanned too.

@@ -14,8 +14,6 @@ use std::{
         unix::ffi::{OsStrExt as _, OsStringExt as _},
     },
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
-    time::{Duration, Instant},
 };
 
 use rustix::fs::{AtFlags, CWD, FileType, Mode, OFlags, StatxFlags};
@@ -246,15 +244,6 @@ pub(super) fn namespaces() -> Vec<MountNamespace> {
         processes().for_each(add);
     }
     known
-}
-
-/// Like [`namespaces`], but reuses a result that is younger than `max_age`. All modules scan at
-/// about the same time, and the cost of a scan grows with the number of processes and mounts.
-pub(super) fn recent_namespaces(max_age: Duration) -> Arc<Vec<MountNamespace>> {
-    static RECENT: Mutex<Option<(Instant, Arc<Vec<MountNamespace>>)>> = Mutex::new(None);
-    let mut recent = RECENT.lock().unwrap_or_else(PoisonError::into_inner);
-    recent.take_if(|(at, _)| at.elapsed() >= max_age);
-    Arc::clone(&recent.get_or_insert_with(|| (Instant::now(), Arc::new(namespaces()))).1)
 }
 
 #[cfg(not(test))]

@@ -3,6 +3,7 @@
 //! The probes of a node are due at the same instant. Most of them reuse the result of the first, so
 //! waking a thread for each would cost more than the probes themselves. A probe that has not begun
 //! within [`WAIT_MAX`] gets its own thread, so one hung disk cannot delay the probes of the others.
+//! The results are collected at the end of the batch, so that the control loop wakes up only once.
 
 use std::{
     collections::VecDeque,
@@ -18,8 +19,15 @@ use crate::node::server::on_a_thread;
 
 const WAIT_MAX: Duration = Duration::from_millis(50);
 
-/// A probe, until a thread has taken it.
-type QueuedProbe = Arc<Mutex<Option<Box<dyn FnOnce() + Send>>>>;
+enum ProbeProgress {
+    Queued(Box<dyn FnOnce() -> Outcome + Send>),
+    /// The sender is there if the caller no longer waits for the end of the batch.
+    Running(Option<oneshot::Sender<Outcome>>),
+    Ended(Outcome),
+}
+
+/// A probe, and a sender that is dropped at the end of its batch.
+type QueuedProbe = (Arc<Mutex<ProbeProgress>>, oneshot::Sender<()>);
 
 /// The probes that the running thread has not reached yet. `None` if no thread takes new probes.
 static BATCH: Mutex<Option<Arc<Mutex<VecDeque<QueuedProbe>>>>> = Mutex::new(None);
@@ -35,20 +43,25 @@ impl DiskProbe {
             // A failover may be waiting for this probe.
             return on_a_thread(move || work(self)).await;
         }
-        let (sender, mut result) = oneshot::channel();
-        let probe: QueuedProbe =
-            Arc::new(Mutex::new(Some(Box::new(move || drop(sender.send(work(self)))))));
-        enqueue(Arc::clone(&probe));
-        let ended = match timeout(WAIT_MAX, &mut result).await {
-            Ok(ended) => ended,
-            Err(_) => {
-                // The thread may be stuck, so later probes start a new batch.
-                *lock(&BATCH) = None;
-                spawn_blocking(move || execute(&probe));
-                result.await
+        let probe = Arc::new(Mutex::new(ProbeProgress::Queued(Box::new(move || work(self)))));
+        let (in_batch, batch_end) = oneshot::channel();
+        enqueue((Arc::clone(&probe), in_batch));
+        if timeout(WAIT_MAX, batch_end).await.is_err() {
+            // The thread may be stuck, so later probes start a new batch.
+            *lock(&BATCH) = None;
+        }
+        let (sender, result) = oneshot::channel();
+        let progress = std::mem::replace(&mut *lock(&probe), ProbeProgress::Running(Some(sender)));
+        match progress {
+            ProbeProgress::Ended(outcome) => outcome,
+            ProbeProgress::Queued(work) => on_a_thread(work).await,
+            ProbeProgress::Running(_) => {
+                // The channel closes if the thread has panicked.
+                drop(probe);
+                let lost = |_| Outcome::Failed("the probe has ended without a result".into());
+                result.await.unwrap_or_else(lost)
             }
-        };
-        ended.unwrap_or_else(|_| Outcome::Failed("the probe has ended without a result".into()))
+        }
     }
 }
 
@@ -65,12 +78,21 @@ fn enqueue(probe: QueuedProbe) {
         current.take_if(|current| probe.is_none() && Arc::ptr_eq(current, &batch));
         probe
     };
-    spawn_blocking(move || std::iter::from_fn(next).for_each(|probe| execute(&probe)));
+    spawn_blocking(move || {
+        let ended = std::iter::from_fn(next).inspect(|(probe, _)| execute(probe));
+        drop(Vec::from_iter(ended));
+    });
 }
 
-fn execute(probe: &QueuedProbe) {
-    let work = lock(probe).take();
-    work.into_iter().for_each(|work| work());
+fn execute(probe: &Mutex<ProbeProgress>) {
+    let progress = std::mem::replace(&mut *lock(probe), ProbeProgress::Running(None));
+    let ProbeProgress::Queued(work) = progress else { return };
+    let outcome = work();
+    let mut progress = lock(probe);
+    match std::mem::replace(&mut *progress, ProbeProgress::Running(None)) {
+        ProbeProgress::Running(Some(sender)) => drop(sender.send(outcome)),
+        _ => *progress = ProbeProgress::Ended(outcome),
+    }
 }
 
 #[cfg(test)]
@@ -83,13 +105,15 @@ mod tests {
     async fn a_hung_probe_does_not_hold_up_the_others() {
         let probe = DiskProbe { module: ModuleId(1), max_age: Duration::from_secs(1) };
         let (release, released) = std::sync::mpsc::channel();
+        let before = probe.run(|_| Outcome::Done);
         let hung = probe.run(move |_| released.recv().map_or(Outcome::Done, Outcome::Failed));
         let others = async {
+            assert_eq!(before.await, Outcome::Done);
             for _ in 0..3 {
                 assert_eq!(probe.run(|_| Outcome::Done).await, Outcome::Done);
             }
             release.send("late".to_owned()).expect("the first probe still waits");
         };
-        assert_eq!(tokio::join!(hung, others).0, Outcome::Failed("late".into()));
+        assert_eq!(tokio::join!(biased; others, hung).1, Outcome::Failed("late".into()));
     }
 }

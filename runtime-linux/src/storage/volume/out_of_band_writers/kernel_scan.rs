@@ -10,9 +10,8 @@ use std::{
 };
 
 use super::{ForeignWriterSearch, SCAN_PERIOD};
-use crate::storage::volume::{
-    kernel_writers::{KernelWriter, KernelWriterSearch, nested_mounts},
-    ways::MountNamespace,
+use crate::storage::volume::kernel_writers::{
+    KernelTables, KernelWriter, KernelWriterSearch, nested_mounts,
 };
 
 /// A search that takes longer than this is reported as blocked.
@@ -50,7 +49,7 @@ impl KernelScan {
 
 impl ForeignWriterSearch {
     /// Starts a search, unless the last one is still running.
-    pub(super) fn begin_kernel_scan(&mut self, namespaces: Arc<Vec<MountNamespace>>) {
+    pub(super) fn begin_kernel_scan(&mut self, tables: Arc<KernelTables>) {
         if self.kernel.running.is_some() {
             return;
         }
@@ -58,8 +57,9 @@ impl ForeignWriterSearch {
         let (places, located) = (self.places.clone(), self.located.clone());
         let directories = self.directories.clone();
         let scan = move || {
-            let mut writers = search.scan(&namespaces, &places, &located);
-            let nested = namespaces.iter().map(|it| nested_mounts(it, &directories, &places));
+            let mut writers = search.scan(&tables, &places, &located);
+            let nested =
+                tables.namespaces.iter().map(|it| nested_mounts(it, &directories, &places));
             writers.extend(nested.flatten());
             // A send fails only if the detection thread has exited.
             drop(found.send((search, writers)));
