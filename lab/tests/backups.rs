@@ -4,7 +4,7 @@ use std::{
     fs,
     io::{BufRead as _, BufReader},
     path::{Path, PathBuf},
-    process::{Command, Stdio},
+    process::{Child, Command, Stdio},
     time::Duration,
 };
 
@@ -104,6 +104,21 @@ impl BackupSite {
         let script = format!("cd {}; {script}", self.data.display());
         let done = self.pair.cluster.havre(node, &["backup", "run", "--", "sh", "-ec", &script]);
         done.map_err(|error| format!("{error:#}"))
+    }
+
+    fn spawn(&self, node: usize, words: &[&str]) -> Child {
+        let mut havre = Command::new(program());
+        havre.arg("--state-dir").arg(self.pair.cluster.own_state_dir(node)).args(words);
+        self.pair.cluster.spawn(node, havre.stdout(Stdio::piped())).expect("it starts")
+    }
+
+    /// Starts a backup program that runs a script, and then lives until the file `go` exists.
+    fn slow_backup(&self, node: usize, script: &str) -> Child {
+        let (go, begun) = (self.path("go"), self.path(&format!("begun-{node}")));
+        let script = format!("{script}; >{begun}; until [ -e {go} ]; do sleep 0.1; done");
+        let run = self.spawn(node, &["backup", "run", "--", "sh", "-ec", &script]);
+        assert!(comes_true(|| Path::new(&begun).exists()));
+        run
     }
 
     /// Runs restic as somebody would who has only the recovery sheet.
@@ -270,21 +285,13 @@ fn a_mixture_is_never_served_and_a_failed_restore_starts_the_module_again() {
 fn killed_commands_neither_change_a_frozen_copy_nor_leave_the_application_down() {
     need::root();
     let site = BackupSite::with_ledger(Disks::Directories);
-    let (go, begun) = (site.path("go"), site.path("begun"));
-    let spawn = |node, words: &[&str]| {
-        let mut havre = Command::new(program());
-        havre.arg("--state-dir").arg(site.pair.cluster.own_state_dir(node)).args(words);
-        site.pair.cluster.spawn(node, havre.stdout(Stdio::piped())).expect("it starts")
-    };
     site.does(0, "backup now");
-    let script = format!(">{begun}; until [ -e {go} ]; do sleep 0.1; done");
-    let mut run = spawn(1, &["backup", "run", "--", "sh", "-c", &script]);
-    assert!(comes_true(|| Path::new(&begun).exists()));
+    let mut run = site.slow_backup(1, "true");
     run.kill().and_then(|()| run.wait()).expect("it is killed");
     site.refuses(1, "backup run -- true", "another backup or restore");
-    fs::write(go, "").expect("a file");
+    fs::write(site.path("go"), "").expect("a file");
 
-    let mut restore = spawn(0, &["backup", "restore", "--point", "latest", "--yes"]);
+    let mut restore = site.spawn(0, &["backup", "restore", "--point", "latest", "--yes"]);
     let mut steps = BufReader::new(restore.stdout.take().expect("a pipe")).lines();
     assert!(steps.any(|line| line.is_ok_and(|it| it.contains("is stopped"))));
     site.does(0, "backup cancel");
@@ -313,8 +320,14 @@ fn a_frozen_copy_of_reflinks_never_makes_an_overwrite_fail() {
     let write =
         |text| format!("yes {text} | dd of=db bs=1M count=750 iflag=fullblock conv=notrunc,fsync");
     site.shell(0, &write("one"));
-    (0..2).for_each(|node| drop(site.frozen(node, "[ -s db ]").expect("reflinks need no room")));
+    // Unlinking a file does not free its blocks while a backup program has it open.
+    let reads = format!("exec 3<{}/db", data.display());
+    let readers = [0, 1].map(|node| site.slow_backup(node, &reads));
     site.shell(0, &write("two"));
+    fs::write(site.path("go"), "").expect("a file");
+    for mut reader in readers {
+        assert!(!reader.wait().expect("it ends").success(), "the backup is incomplete");
+    }
     for node in 0..2 {
         let log = site.does(node, "log");
         assert!(log.contains("was removed") && !log.contains("No space"), "{log}");

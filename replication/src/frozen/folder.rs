@@ -26,7 +26,7 @@ use crate::{
         exclusions::{ExcludedEntries, HOUSEKEEPING},
         links, removal,
     },
-    fs::{FileHandle, Handle, ITSELF, NewEntry, OpenFor, found},
+    fs::{FileHandle, Handle, ITSELF, InodeKind, InodeStatus, NewEntry, OpenFor, found},
 };
 
 /// The name of the frozen copy's folder in the housekeeping directory.
@@ -144,9 +144,26 @@ pub fn token_of(directory: &dyn FileHandle) -> Option<u64> {
 pub fn remove(directory: &dyn FileHandle) -> io::Result<()> {
     let Some(folder) = found(directory.open(FOLDER, OpenFor::Entries))? else { return Ok(()) };
     unseal(&*folder)?;
+    // The walk may fail where the removal does not, for example in a very deep tree.
+    let _ = empty_large_files(folder);
     remove_own(directory, FROZEN)?;
     // btrfs and XFS free the blocks of removed files only in the background.
     directory.sync_file_system()
+}
+
+/// Frees the blocks of the large files. Unlinking does not do that for a file that a backup program
+/// has open.
+fn empty_large_files(folder: Handle) -> io::Result<()> {
+    const LARGE_BYTES: u64 = 256 << 10;
+    let places = ReplicatedDirectories::new([(folder, ExcludedEntries::default())]);
+    let mut empty = |place: Location, status: InodeStatus| {
+        if status.kind == InodeKind::File && status.allocated >= LARGE_BYTES {
+            // If this fails, the file is unlinked all the same.
+            let _ = places.open(&place, OpenFor::Writing).and_then(|file| file.set_len(0));
+        }
+        true
+    };
+    places.tops().try_for_each(|top| links::walk(&places, &top, &mut empty).map(drop))
 }
 
 /// Renames the staging folder to [`DISCARDED`], so that its removal cannot disturb a later restore.
