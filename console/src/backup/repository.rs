@@ -14,6 +14,9 @@ use crate::{context::Console, exchange};
 const PREFIX: &str = "backup/repository/";
 /// The limit for restic's short commands. It is below the timeout of requests between nodes.
 const STALL_LIMIT: Duration = Duration::from_secs(12);
+/// How long the test of one node waits for the tests of the others. Together with [`STALL_LIMIT`],
+/// it is below the timeout of the request that asks for the test.
+const TURN_WAIT_MAX: Duration = Duration::from_secs(6);
 const TEXT_BYTES_MAX: usize = 4_096;
 
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
@@ -203,7 +206,11 @@ pub(super) async fn probe(console: &Console, name: &str) -> Result<String> {
 /// Tests that every node reaches the same repository.
 pub(super) async fn test(console: &Console, name: &str) -> Result<Vec<RepositoryTest>> {
     named(console, name)?;
+    // The nodes take turns, because restic 0.14 retries for minutes to read a lock that another
+    // restic has just released.
+    let turns = tokio::sync::Mutex::new(());
     let probe_on = async |node: &String| -> Result<String> {
+        let _turn = tokio::time::timeout(TURN_WAIT_MAX, turns.lock()).await;
         if node == console.own_name() {
             return probe(console, name).await;
         }
