@@ -18,7 +18,7 @@ use havre_lab::{
     machines::pair::{LaboratoryPair, PairSpec},
 };
 
-const ROUNDS: usize = 7;
+const ROUNDS: usize = 20;
 const WINDOW_SECONDS: &str = "4";
 
 fn main() -> Result<()> {
@@ -76,7 +76,8 @@ fn database(directory: &Path, program: &Path) -> Result<()> {
     refresh(&pair)?;
     let (mut rates, mut pauses, mut times) = ([vec![], vec![]], [0.0f64; 2], Vec::new());
     let mut last = 0;
-    for refreshes in (0..2 * ROUNDS).map(|window| window % 2) {
+    // The order within a pair of windows alternates, because the rate drifts over time.
+    for refreshes in (0..2 * ROUNDS).map(|window| window.div_ceil(2) % 2) {
         let (place, begun) = (pair.cluster.lab().client_namespace()?, Instant::now());
         let other = pair.cluster.lab().client_namespace()?;
         let workload =
