@@ -96,7 +96,13 @@ fn a_drill_loses_nothing_and_leaves_the_application_running_if_the_secondary_can
     );
     assert_eq!(lab.ends(0, "status", "--wait serving --check")["primary"], "node1");
 
-    lab.ends(0, "fault", "power-cut node2");
+    std::thread::scope(|scope| {
+        // The power cut ends a command that is running on the server.
+        let sleeper = scope.spawn(|| lab.call("exec", "node2 sleep 600").0);
+        assert!(comes_true(|| lab.call("exec", "node2 pgrep -xf sleep.600").0 == Some(0)));
+        lab.ends(0, "fault", "power-cut node2");
+        assert_ne!(sleeper.join().expect("it ends"), Some(0));
+    });
     lab.ends(125, "exec", "node2 true");
     assert!(comes_true(|| lab.ends(0, "status", "")["protection"] == "unprotected"));
     lab.ends(1, "status", "--wait protected --timeout 1s");

@@ -124,9 +124,11 @@ impl RunningMachine {
     /// Kills the init process, which makes the kernel kill all other processes in the PID
     /// namespace. Returns when none of them is running.
     pub(super) fn kill(mut self) -> io::Result<()> {
+        let visitors = self.visitors()?;
         self.first.kill()?;
         let begun = Instant::now();
         while let Some(survivor) = self.living()?.first() {
+            resume(&visitors);
             if begun.elapsed() > ABORT_AFTER {
                 abort_mounts(*survivor);
             }
@@ -137,6 +139,7 @@ impl RunningMachine {
             }
             std::thread::sleep(Duration::from_millis(1));
         }
+        resume(&visitors);
         if let Some(group) = &self.group {
             services::forget(group);
         }
@@ -149,7 +152,21 @@ impl RunningMachine {
             // The process may have exited since it was listed.
             let _ = kill_process(pid, signal);
         }
+        if signal == Signal::CONT {
+            resume(&self.visitors()?);
+        }
         Ok(())
+    }
+
+    /// Returns the `nsenter` processes whose child runs on this machine. Such a process stops
+    /// itself when its child is stopped, and must be resumed before it can reap that child.
+    fn visitors(&self) -> io::Result<Vec<Pid>> {
+        let visitor = |pid: Pid| {
+            let parent = stat_field(pid.as_raw_pid(), 1)?;
+            let name = fs::read_to_string(format!("/proc/{parent}/comm")).ok()?;
+            Pid::from_raw(parent.parse().ok()?).filter(|_| name == "nsenter\n")
+        };
+        Ok(self.living()?.into_iter().filter_map(visitor).collect())
     }
 
     /// Returns the machine's live processes, except the init process.
@@ -189,10 +206,19 @@ fn abort_mounts(process: Pid) {
 
 /// Returns whether a process has exited, whether or not its parent has reaped it.
 fn has_ended(pid: i32) -> bool {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
+    matches!(stat_field(pid, 0).as_deref(), None | Some("Z" | "X"))
+}
+
+/// Returns a field of a process's `stat` file. Field 0 is the state, and field 1 is the parent.
+fn stat_field(pid: i32, index: usize) -> Option<String> {
+    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     // The state follows the name, which is in parentheses and may contain any character.
-    let state = stat.rsplit_once(')').and_then(|(_, rest)| rest.trim_start().chars().next());
-    matches!(state, None | Some('Z' | 'X'))
+    stat.rsplit_once(')')?.1.split_whitespace().nth(index).map(str::to_owned)
+}
+
+fn resume(processes: &[Pid]) {
+    // A process may have exited already.
+    processes.iter().for_each(|pid| _ = kill_process(*pid, Signal::CONT));
 }
 
 impl Drop for RunningMachine {
