@@ -330,9 +330,9 @@ async fn follow(client: &AdminClient, module: &str, request: &BackupRequest) -> 
     let (mut shown, mut shown_at) = (0, Instant::now());
     loop {
         let job: Result<Option<BackupJobStatus>, _> = client.get(&api::job_path(module)).await;
-        let job = job.with_context(|| format!("the result of the job on {node} is unknown"))?;
-        let job =
-            job.with_context(|| format!("the daemon of {node} was restarted during the job"))?;
+        let unknown = || format!("the result of the job on {node} is unknown: see `havre state`");
+        let job = job.with_context(unknown)?.context("its daemon was restarted");
+        let job = job.with_context(unknown)?;
         job.steps.iter().skip(shown).try_for_each(say)?;
         shown = job.steps.len();
         match (job.running, job.failure, job.progress) {

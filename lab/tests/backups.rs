@@ -8,10 +8,12 @@ use std::{
     time::Duration,
 };
 
+use havre_core::status::WaitReason;
 use havre_lab::{
     demo::{self, PORT, application::Application, workload::Workload},
     machines::{
         disks::Disks,
+        firewall::{LinkFaults, MachineLink},
         output_within,
         pair::{LaboratoryPair, PairSetup, PairSpec},
     },
@@ -85,6 +87,21 @@ impl BackupSite {
     fn refuses(&self, node: usize, line: &str, why: &str) {
         let result = self.tries(node, line);
         assert!(result.as_ref().is_err_and(|text| text.contains(why)), "{why}: {result:?}");
+    }
+
+    /// Checks that a restore is refused before it has stopped the module.
+    #[track_caller]
+    fn refuses_at_once(&self, node: usize, line: &str, why: &str) {
+        let text = self.tries(node, line).expect_err("it is refused");
+        assert!(text.contains(why) && !text.contains("is stopped."), "{text}");
+    }
+
+    /// Begins to restore the latest point, and returns when the command has printed `step`.
+    fn restore_until(&self, node: usize, step: &str) -> Child {
+        let mut restore = self.spawn(node, &["backup", "restore", "--point", "latest", "--yes"]);
+        let mut steps = BufReader::new(restore.stdout.as_mut().expect("a pipe")).lines();
+        assert!(steps.any(|line| line.is_ok_and(|it| it.contains(step))));
+        restore
     }
 
     /// Runs a script in the replicated directory of a node.
@@ -273,8 +290,7 @@ fn a_mixture_is_never_served_and_a_failed_restore_starts_the_module_again() {
 
     let primary = site.pair.wait_until_whole(LIMIT).expect("both serve");
     site.shell(primary, "echo newer >a; sync a");
-    site.refuses(primary, "backup restore --frozen --no-save --yes", "no complete frozen copy");
-    let primary = site.pair.wait_until_whole(LIMIT).expect("the module runs again");
+    site.refuses_at_once(primary, "backup restore --frozen --no-save --yes", "no complete frozen");
     assert_eq!(site.frozen(1 - primary, "cat a"), Ok("newer\n".to_owned()));
     site.shell(primary, "rm a; sync .");
     site.does(1 - primary, "backup restore --frozen --no-save --yes");
@@ -284,19 +300,69 @@ fn a_mixture_is_never_served_and_a_failed_restore_starts_the_module_again() {
 #[test]
 fn killed_commands_neither_change_a_frozen_copy_nor_leave_the_application_down() {
     need::root();
-    let site = BackupSite::with_ledger(Disks::Directories);
+    let mut site = BackupSite::with_ledger(Disks::Directories);
     site.does(0, "backup now");
     let mut run = site.slow_backup(1, "true");
     run.kill().and_then(|()| run.wait()).expect("it is killed");
     site.refuses(1, "backup run -- true", "another backup or restore");
     fs::write(site.path("go"), "").expect("a file");
 
-    let mut restore = site.spawn(0, &["backup", "restore", "--point", "latest", "--yes"]);
-    let mut steps = BufReader::new(restore.stdout.take().expect("a pipe")).lines();
-    assert!(steps.any(|line| line.is_ok_and(|it| it.contains("is stopped"))));
+    site.shell(0, ">later; sync .");
+    let mut restore = site.restore_until(0, "is stopped");
     site.does(0, "backup cancel");
     assert!(!restore.wait().expect("it ends").success());
-    site.pair.wait_until_whole(LIMIT).expect("the module runs again");
+    let primary = site.pair.wait_until_whole(LIMIT).expect("the module runs again");
+
+    let mut restore = site.restore_until(primary, "is stopped");
+    site.pair.cluster.kill_daemon(primary).expect("it is killed");
+    assert!(!restore.wait().expect("it ends").success());
+    site.pair.cluster.start(primary).expect("it starts");
+    let primary = site.pair.wait_until_whole(LIMIT).expect("the module runs again");
+    site.shell(primary, "[ -e later ]");
+}
+
+#[test]
+#[ignore = "soak: waits for several timeouts"]
+fn a_restore_never_claims_success_while_the_other_node_runs_the_application() {
+    const RESTORE: &str = "backup restore --point latest --no-save --yes";
+    need::root();
+    need::programs(&["nft"]);
+    let site = BackupSite::with_ledger(Disks::Directories);
+    site.does(0, "backup now");
+    site.shell(0, ">later; sync .");
+    let links = [(0, 1), (1, 0)].map(|(from, to)| MachineLink { from, to, network: 0 });
+    let mut faults = LinkFaults::default();
+    faults.cut(site.pair.cluster.lab(), &links, true).expect("a cut");
+    let waits = || site.pair.status(1).and_then(|status| status.wait);
+    assert!(comes_true(|| matches!(waits(), Some(WaitReason::LeaseHeld(_)))));
+    site.refuses_at_once(1, RESTORE, "the witness says");
+    // A stopped node does not ask the witness, so it learns the truth only when it starts.
+    site.does(1, "stop");
+    site.does(1, "waitstop");
+    site.refuses(1, RESTORE, "NO EFFECT");
+    faults.cut(site.pair.cluster.lab(), &links, false).expect("a repair");
+    assert_eq!(site.pair.wait_until_whole(LIMIT).ok(), Some(0));
+    site.shell(1, "[ -e later ]");
+
+    let mut restore = site.restore_until(0, "is stopped");
+    site.does(1, "prim");
+    assert!(!restore.wait().expect("it ends").success());
+    let primary = site.pair.wait_until_whole(LIMIT).expect("the module runs again");
+    site.shell(primary, "[ -e later ]");
+}
+
+#[test]
+#[ignore = "soak: waits until a node counts as lost"]
+fn the_other_node_continues_if_the_restoring_node_loses_power() {
+    need::root();
+    let mut site = BackupSite::with_ledger(Disks::Directories);
+    site.does(0, "backup now");
+    site.shell(0, ">later; sync .");
+    let mut restore = site.restore_until(0, "is stopped");
+    site.pair.cluster.power_off(0).expect("a power cut");
+    restore.wait().expect("it ends");
+    site.does(1, "waitstate ALONE");
+    site.shell(1, "[ -e later ]");
 }
 
 #[test]

@@ -137,6 +137,14 @@ fn a_restore_point_of_a_busy_disk_holds_every_acknowledged_block() {
     site.reaches(1 - primary, &[State::Alone]);
     wait_for("the disk", || site.try_havre(1 - primary, "waitstate ALONE").is_ok());
     saved.check(&mut site.disk(1 - primary));
+
+    // The point that a restore makes first holds only the image, like every other point.
+    let folder = site.cluster.lab().machine(1 - primary).seen_from_outside(&site.data);
+    folder.and_then(|folder| fs::write(folder.join("stray"), "x")).expect("a file");
+    site.havre(1 - primary, "backup restore --point latest --yes");
+    let list = site.try_havre(1 - primary, "backup list --json").expect("a list");
+    let points: Vec<serde_json::Value> = serde_json::from_str(&list).expect("JSON");
+    assert!(points.iter().all(|point| point["bytes"] == points[1]["bytes"]), "{list}");
 }
 
 /// Cuts the power in four patterns, in rotation:

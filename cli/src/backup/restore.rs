@@ -10,13 +10,13 @@ use std::{
 use anyhow::{Context as _, Result, bail, ensure};
 use havre_console::backup::{
     WorkerReport,
-    points::{BEFORE_RESTORE, RAW_NAMES, RestorePoint},
+    points::{BEFORE_RESTORE, RAW_NAMES, RestorePoint, shown_time},
     restic::{Restic, pattern_of},
 };
 use havre_core::{
     effect::ModuleCommand,
     generation::CopyState,
-    status::{ModuleStatus, Phase, State},
+    status::{ModuleStatus, Phase, State, WaitReason},
 };
 use havre_linux::storage::volume::backup::{BackedUpData, RestoreSource, raw_names, staging_of};
 use havre_runtime::{
@@ -28,7 +28,7 @@ use havre_runtime::{
 };
 use tokio::time::sleep;
 
-use super::work::{LockedModule, progress, report, step};
+use super::work::{LockedModule, deliver, progress, report, step};
 use crate::block_on;
 
 const POLL: Duration = Duration::from_millis(100);
@@ -48,6 +48,13 @@ pub(super) struct ModuleRestore<'a> {
 
 fn is_stopped(status: &ModuleStatus) -> bool {
     status.state == State::Stop && status.phase != Phase::Transient
+}
+
+/// Returns whether the other node runs the application, according to itself or to the witness.
+fn runs_elsewhere(status: &ModuleStatus) -> bool {
+    let mut states = status.peers.iter().filter(|peer| peer.alive).filter_map(|peer| peer.state);
+    matches!(status.wait, Some(WaitReason::LeaseHeld(_)))
+        || states.any(|(state, _)| matches!(state, State::Prim | State::Alone))
 }
 
 fn trouble(status: &ModuleStatus) -> String {
@@ -117,8 +124,18 @@ impl ModuleRestore<'_> {
             }
             data.directories.retain(|it| point.directories.contains(it));
         }
-        for left in module.data(&data.directories).directories {
+        let left = module.data(&data.directories);
+        ensure!(
+            !left.is_mixture(),
+            "an interrupted restore has left a mixture in a directory that this restore lacks: \
+             choose a point that has all directories, or start the module on the other node"
+        );
+        for left in left.directories {
             step(format!("{} is not backed up, so it stays as it is.", left.display()));
+        }
+        if self.point.is_none() {
+            let time = shown_time(data.frozen_time()?);
+            step(format!("The frozen copy was completed at {time} UTC."));
         }
         if let Some(restic) = self.restic {
             let locks = module.locks_of(restic.repository)?;
@@ -130,11 +147,15 @@ impl ModuleRestore<'_> {
         let names = nodes[0].1.peers.iter().map(|peer| peer.name.as_str());
         let names = [module.membership.name()].into_iter().chain(names).zip(&nodes);
         let running = names.filter(|(_, (_, status))| !is_stopped(status));
-        report(&WorkerReport::Stopped(running.map(|(name, _)| name.to_owned()).collect()));
+        deliver(&WorkerReport::Stopped(running.map(|(name, _)| name.to_owned()).collect()))?;
         let mut lock = None;
         let prepared = block_on(self.stop(&nodes)).and_then(|()| {
             lock = Some(restoring::lock(&module.notes)?);
-            let is_saved = self.prepare(&data)?;
+            let status = block_on(self.ensure_stopped())?;
+            let is_saved = self.prepare(&data, &status)?;
+            block_on(self.ensure_stopped())?;
+            // A new daemon would start the module while the files are being replaced.
+            deliver(&WorkerReport::Stopped(Vec::new()))?;
             restoring::note_unfinished(&module.notes)?;
             Ok(is_saved)
         });
@@ -146,7 +167,6 @@ impl ModuleRestore<'_> {
                 return Err(error.context("nothing was restored, and the data are as they were"));
             }
         };
-        report(&WorkerReport::Stopped(Vec::new()));
         step("The files are being replaced.".to_owned());
         let source = self.point.map_or(RestoreSource::FrozenCopy, |_| RestoreSource::Staging);
         let (mut written, mut shown_at) = (0, Instant::now());
@@ -164,7 +184,8 @@ impl ModuleRestore<'_> {
             "the restore is unfinished, and the module is stopped. Remove the cause and repeat the \
              command, or start the module on the other node, which has the former data",
         )?;
-        block_on(self.start(&nodes, is_saved)).context("the data were restored")
+        block_on(self.serve())?;
+        block_on(self.resynchronise(&nodes, is_saved)).context("the data were restored")
     }
 
     /// Returns this node, and then the other node if it is alive.
@@ -177,6 +198,11 @@ impl ModuleRestore<'_> {
             match client.module_status(name).await {
                 Ok(status) => nodes.push((client, status)),
                 Err(error) if peer.alive => bail!("{} cannot be stopped: {error}", peer.name),
+                Err(_) if runs_elsewhere(&status) => bail!(
+                    "{} is not responding, but the witness says that it runs {name}: repair the \
+                     network, or give the command there",
+                    peer.name
+                ),
                 Err(_) => step(format!("{} is not responding, so it is left out.", peer.name)),
             }
         }
@@ -195,24 +221,34 @@ impl ModuleRestore<'_> {
                 sleep(POLL).await;
             }
         }
+        // This node hears of the other node's stop only with the next heartbeat.
+        let stopped = Instant::now();
+        while self.ensure_stopped().await.is_err() && stopped.elapsed() < REACTION {
+            sleep(POLL).await;
+        }
         step(format!("{name} is stopped."));
         Ok(())
     }
 
+    /// Returns this node's status.
+    async fn ensure_stopped(&self) -> Result<ModuleStatus> {
+        let status = self.module.client.module_status(&self.module.name).await?;
+        let is_started = !is_stopped(&status) || runs_elsewhere(&status);
+        ensure!(!is_started, "the module was started again meanwhile");
+        Ok(status)
+    }
+
     /// Saves the present data and unpacks the point. Returns whether the latest data were saved.
-    fn prepare(&self, data: &BackedUpData<'_>) -> Result<bool> {
+    fn prepare(&self, data: &BackedUpData<'_>, status: &ModuleStatus) -> Result<bool> {
         let module = self.module;
-        let status = block_on(async { Ok(module.client.module_status(&module.name).await?) })?;
-        ensure!(is_stopped(&status), "the module was started again meanwhile");
-        ensure!(
-            self.point.is_some() || data.has_complete_frozen_copy(),
-            "this node has no complete frozen copy"
-        );
+        if self.point.is_none() {
+            data.frozen_time()?;
+        }
         let is_whole = !matches!(status.lineage.copy, CopyState::Blank | CopyState::Inconsistent)
             && !data.is_mixture();
         let saver = self.restic.filter(|_| self.saves_first && is_whole);
         if let Some(restic) = saver {
-            let point = module.new_point(restic, data, (now_ms(), Some(BEFORE_RESTORE)), &status);
+            let point = module.new_point(restic, data, (now_ms(), Some(BEFORE_RESTORE)), status);
             let saved = module.store_data(restic, point);
             let saved = saved.and_then(|point| module.store_description(restic, &point));
             saved.context(CANNOT_SAVE)?;
@@ -233,11 +269,14 @@ impl ModuleRestore<'_> {
         Ok(saver.is_some() && status.up_to_date)
     }
 
+    /// If a node cannot be started now, its daemon does that after the job has ended.
     async fn start_as_before(&self, nodes: &[(AdminClient, ModuleStatus)]) -> Result<()> {
+        let mut is_started = true;
         for (client, _) in nodes.iter().filter(|(_, before)| !is_stopped(before)) {
-            if let Err(error) = client.give(&self.module.name, ModuleCommand::Start, None).await {
-                step(format!("The module cannot be started again: {error}"));
-            }
+            is_started &= client.give(&self.module.name, ModuleCommand::Start, None).await.is_ok();
+        }
+        if is_started {
+            report(&WorkerReport::Stopped(Vec::new()));
         }
         Ok(())
     }
@@ -253,22 +292,47 @@ impl ModuleRestore<'_> {
         }
     }
 
-    async fn start(&self, nodes: &[(AdminClient, ModuleStatus)], is_saved: bool) -> Result<()> {
-        let (own, name) = (&nodes[0].0, &self.module.name);
-        self.insist(own, ModuleCommand::Prim { full_resync: true, force: true }).await?;
-        let begun = Instant::now();
+    /// Starts the application on the restored data.
+    async fn serve(&self) -> Result<()> {
+        let (own, name, begun) = (&self.module.client, &self.module.name, Instant::now());
+        let given = self.insist(own, ModuleCommand::Prim { full_resync: true, force: true }).await;
         loop {
             let status = own.module_status(name).await?;
-            let has_failed = status.failed_script.is_some()
-                || begun.elapsed() > STEP_LIMIT
-                || is_stopped(&status) && begun.elapsed() > REACTION;
-            ensure!(!has_failed, "the application does not start; {}", trouble(&status));
             if matches!(status.state, State::Alone | State::Prim) && status.phase == Phase::Ready {
-                break;
+                step(format!("{name} runs on the restored data."));
+                return Ok(());
+            }
+            let why = given.as_ref().map_or_else(ToString::to_string, |()| trouble(&status));
+            ensure!(
+                status.failed_script.is_none() && begun.elapsed() < STEP_LIMIT,
+                "the data were restored, but the application does not start; {why}"
+            );
+            // The node cancels `prim` if the other node is primary, or may be.
+            let is_late = given.is_err() || begun.elapsed() > REACTION;
+            let is_stuck = is_stopped(&status)
+                || status.problem.is_some() && !status.application
+                || status.wait.as_ref().is_some_and(|it| *it != WaitReason::Transition);
+            if status.state == State::Second || runs_elsewhere(&status) || is_late && is_stuck {
+                if is_stopped(&status) && given.is_err() {
+                    self.insist(own, ModuleCommand::Start).await?;
+                }
+                bail!(
+                    "the restore has had NO EFFECT, because this node has not become primary \
+                     ({why}). If the other node runs {name}, its data stay: repeat the restore when \
+                     both nodes are connected. Otherwise remove the cause, and run `havre prim \
+                     --force -m {name}` here"
+                );
             }
             sleep(POLL).await;
         }
-        step(format!("{name} runs on the restored data."));
+    }
+
+    async fn resynchronise(
+        &self,
+        nodes: &[(AdminClient, ModuleStatus)],
+        is_saved: bool,
+    ) -> Result<()> {
+        let name = &self.module.name;
         let Some((peer, _)) = nodes.get(1) else {
             step(format!("When the other node is back, run `havre second -m {name}` there."));
             return Ok(());

@@ -52,10 +52,14 @@ pub(super) struct LockedModule {
     lock: File,
 }
 
+/// Reports to the daemon, and fails if the daemon has gone.
+pub(super) fn deliver(report: &WorkerReport) -> Result<()> {
+    writeln!(io::stdout(), "{}", serde_json::to_string(report)?).context("the daemon has stopped")
+}
+
 /// Reports to the daemon. The job continues if the daemon has gone.
 pub(super) fn report(report: &WorkerReport) {
-    let line = serde_json::to_string(report).unwrap_or_default();
-    let _ = writeln!(io::stdout(), "{line}");
+    let _ = deliver(report);
 }
 
 pub(super) fn step(text: String) {
@@ -268,12 +272,15 @@ impl LockedModule {
         restic: &Restic<'_>,
         point: RestorePoint,
     ) -> Result<(RestorePoint, Vec<RawEntry>)> {
-        let own = point
-            .directories
-            .iter()
-            .map(|it| format!("--exclude={}", pattern_of(&it.join(".havre"))));
-        let mut words = Vec::from_iter(own.map(OsString::from));
+        let mut words = Vec::new();
         for directory in &point.directories {
+            let inside = pattern_of(&PathBuf::from_iter(directory.components()));
+            let excluded = match self.data(&[]).top() {
+                "" => vec![format!("{inside}/.havre")],
+                // The folder of an image also holds the quarantined images.
+                image => vec![format!("{inside}/*"), format!("!{inside}/{image}")],
+            };
+            words.extend(excluded.iter().map(|it| OsString::from(format!("--exclude={it}"))));
             // restic would store a symbolic link itself, instead of the directory behind it.
             let is_link = directory.symlink_metadata().is_ok_and(|it| it.is_symlink());
             ensure!(!is_link, "{} is a symbolic link: replicate its target", directory.display());

@@ -9,10 +9,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
-use havre_core::{
-    effect::ModuleCommand,
-    status::{ModuleStatus, Phase, Refusal, RefusalCode, State},
-};
+use havre_core::status::{ModuleStatus, Phase, Refusal, RefusalCode, State};
 use havre_runtime::{
     api::{client::ClientError, routes::Caller},
     events::time::now_ms,
@@ -30,9 +27,9 @@ use super::{
     page::CachedListing,
     plan,
     points::{BEFORE_RESTORE, RestorePoint},
-    repository,
+    repository, restart,
 };
-use crate::{cluster_status::ClusterStatus, commands, context::Console, exchange};
+use crate::{cluster_status::ClusterStatus, context::Console, exchange};
 
 const ACTIVITY: &str = "backup/activity/";
 /// A reason is cut to this many characters, because the shared settings have a limited size.
@@ -98,7 +95,7 @@ pub struct BackupJobStatus {
 pub(super) struct BackupActivity {
     pub(super) node: String,
     pub(super) began_ms: u64,
-    is_running: bool,
+    pub(super) is_running: bool,
     makes_point: bool,
 }
 
@@ -190,7 +187,11 @@ pub(crate) async fn begin(
                 format!("{module} is not running: start it to make a restore point")
             })?
         }
-        BackupTask::Restore { point: Some(_), .. } => member_with(&status, module, &is_primary)
+        BackupTask::Restore { point: Some(_), .. } => status
+            .status(own, module)
+            .is_some_and(is_primary)
+            .then_some(own)
+            .or_else(|| member_with(&status, module, &is_primary))
             .or_else(|| status.status(own, module).filter(|it| it.up_to_date).map(|_| own))
             .or_else(|| member_with(&status, module, &|it| it.up_to_date))
             .unwrap_or(own),
@@ -310,7 +311,12 @@ async fn run(console: &Console, job: &BackupJob, makes_point: bool) -> Result<()
                 store(console, &newest_key(&job.module), &point).await;
             }
             WorkerReport::Stored(_) => {}
-            WorkerReport::Stopped(nodes) => stopped = nodes,
+            WorkerReport::Stopped(nodes) => {
+                stopped = nodes;
+                if let Err(error) = restart::note(console, &job.module, &stopped).await {
+                    tracing::warn!(%error, "cannot store the state of a restore");
+                }
+            }
             WorkerReport::Failed(why) => failure = Some(anyhow!(why)),
             WorkerReport::Step(step) => {
                 let mut jobs = jobs(console);
@@ -328,8 +334,6 @@ async fn run(console: &Console, job: &BackupJob, makes_point: bool) -> Result<()
     match failure {
         None if status.success() => Ok(()),
         None if !stopped.is_empty() => {
-            let caller = Caller(job.caller.clone());
-            commands::give(console, &caller, &job.module, ModuleCommand::Start, &stopped).await;
             bail!("the restore was interrupted ({status}), and the module starts again unchanged")
         }
         None if matches!(job.task, BackupTask::Restore { .. }) => bail!(

@@ -9,7 +9,7 @@ use havre_runtime::{api::routes::Caller, events::time::now_ms};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{BackupRequest, BackupTask, jobs, points::RestorePoint, repository, words};
+use super::{BackupRequest, BackupTask, jobs, points::RestorePoint, repository, restart, words};
 use crate::{context::Console, words::Language};
 
 const PREFIX: &str = "backup/plan/";
@@ -155,6 +155,7 @@ pub(crate) async fn keep(console: Arc<Console>) {
     loop {
         tokio::time::sleep(PERIOD).await;
         let is_busy = jobs::end_interrupted(&console, begun.elapsed() > SETTLING).await;
+        let is_busy = restart::start_due(&console).await || is_busy;
         let plans = all(&console);
         for (module, plan) in plans.iter().filter(|(it, plan)| is_due(&console, it, plan, &plans)) {
             let (caller, task) = (Caller("schedule".to_owned()), BackupTask::Point { name: None });

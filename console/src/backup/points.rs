@@ -9,7 +9,7 @@
 use std::{
     io::{BufRead as _, BufReader},
     path::{Path, PathBuf},
-    time::{Duration, UNIX_EPOCH},
+    time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
 use anyhow::{Context as _, Result};
@@ -77,7 +77,7 @@ impl RestorePoint {
 
     /// Returns the time as `2027-01-12 09:00:00`, in UTC.
     pub fn time(&self) -> String {
-        stamp(UNIX_EPOCH + Duration::from_millis(self.time_ms))[..19].to_owned()
+        shown_time(UNIX_EPOCH + Duration::from_millis(self.time_ms))
     }
 
     /// Returns whether a restore has made this point. It may hold the damage that was undone.
@@ -158,11 +158,16 @@ impl PointListing {
     }
 }
 
-/// Parses a time in UTC. It returns the last millisecond of that minute or second.
+/// Formats a time in UTC, to the second.
+pub fn shown_time(time: SystemTime) -> String {
+    stamp(time)[..19].to_owned()
+}
+
+/// Parses a time in UTC. It returns the last millisecond of that second, as the list shows seconds.
 pub fn parse_time(text: &str) -> Result<u64> {
     let text = text.trim().trim_end_matches("UTC").trim_end_matches(['Z', ' ']).replace('T', " ");
     ms_of_stamp(&format!("{text}.999"))
-        .or_else(|| ms_of_stamp(&format!("{text}:59.999")))
+        .or_else(|| ms_of_stamp(&format!("{text}:00.999")))
         .context("write the time in UTC, such as \"2027-01-12 09:00\"")
 }
 
@@ -225,9 +230,9 @@ mod tests {
     }
 
     #[test]
-    fn a_time_means_the_end_of_its_minute_or_second() {
+    fn a_time_means_the_end_of_its_second() {
         let parse = |text| parse_time(text).ok();
-        assert_eq!(parse("1970-01-01 00:01"), Some(119_999));
+        assert_eq!(parse("1970-01-01 00:01"), Some(60_999));
         assert_eq!(parse("1970-01-01T00:01:02Z"), Some(62_999));
         assert_eq!(parse("1970-01-01 00:01:02 UTC"), Some(62_999));
         assert_eq!(parse("yesterday"), None);

@@ -39,6 +39,8 @@ pub const STAGING: &str = "restore";
 pub const DISCARDED: &[u8] = b"restore-discarded";
 const FOLDER: &[u8] = b".havre/frozen";
 const COMPLETE: &[u8] = b"complete";
+/// The path of the token below a replicated directory.
+pub const FROZEN_TOKEN: &str = ".havre/frozen/complete";
 
 /// Performs the steps of a refresh. After an error, the next pass compares everything.
 #[derive(Debug)]

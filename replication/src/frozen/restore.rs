@@ -50,6 +50,8 @@ impl RestoreMark {
         if Self::of(directory)?.is_none() {
             return Ok(());
         }
+        // The anchors of an interrupted restore are hard links to live files.
+        remove_own(directory, ANCHORS)?;
         let own = directory.open(HOUSEKEEPING, OpenFor::Entries)?;
         found(own.unlink(FINISHED))?;
         found(own.unlink(UNFINISHED))?;

@@ -11,6 +11,7 @@ use std::{
         unix::{ffi::OsStrExt as _, fs::MetadataExt as _},
     },
     path::{Path, PathBuf},
+    time::SystemTime,
 };
 
 use anyhow::{Context as _, Result, ensure};
@@ -22,7 +23,7 @@ use havre_replication::{
     },
     frozen::{
         CopyProgress,
-        folder::{self, FROZEN_DATA, STAGING},
+        folder::{self, FROZEN_DATA, FROZEN_TOKEN, STAGING},
         restore::{self, RestoreMark},
     },
     fs::OpenFor,
@@ -68,23 +69,10 @@ impl BackedUpData<'_> {
         token: u64,
         job: impl FnOnce() -> Result<T> + Send,
     ) -> Result<T> {
-        let covered = self.directories.iter().map(|directory| {
-            let is_served =
-                fuse::mounted_at(directory)?.is_some_and(|it| fuse::is_replicated(&it.kind));
-            Ok(is_served || readonly::is_covered(directory)?)
-        });
-        let covered = covered.collect::<io::Result<Vec<bool>>>()?;
-        namespace::on_own_thread(|| {
-            namespace::unshare(UnshareFlags::FS | UnshareFlags::NEWNS)
-                .context("cannot create a mount namespace: run the command as root")?;
-            // A failover must not change what the job sees.
-            mount_change("/", MountPropagationFlags::PRIVATE | MountPropagationFlags::REC)?;
+        self.uncovered(|| {
             let mut views = Vec::new();
-            for (directory, is_covered) in self.directories.iter().zip(covered) {
+            for directory in &self.directories {
                 let place = || format!("cannot show the frozen copy at {}", directory.display());
-                if is_covered {
-                    unmount(directory.canonicalize()?, UnmountFlags::DETACH).with_context(place)?;
-                }
                 let root = root_handle(directory).with_context(place)?;
                 views.push((directory, root, show_frozen_copy(directory).with_context(place)?));
             }
@@ -114,10 +102,45 @@ impl BackedUpData<'_> {
         })
     }
 
-    pub fn has_complete_frozen_copy(&self) -> bool {
-        let token = |directory: &PathBuf| folder::token_of(&*root_handle(directory).ok()?);
-        let tokens = Vec::from_iter(self.directories.iter().map(token));
-        tokens.iter().all(|token| token.is_some() && *token == tokens[0])
+    /// Returns when the frozen copy was completed. Fails if there is no complete frozen copy.
+    pub fn frozen_time(&self) -> Result<SystemTime> {
+        self.uncovered(|| {
+            let token = |directory: &PathBuf| folder::token_of(&*root_handle(directory).ok()?);
+            let tokens = Vec::from_iter(self.directories.iter().map(token));
+            let is_complete = tokens.iter().all(|token| token.is_some() && *token == tokens[0]);
+            let first = self.directories.first().filter(|_| is_complete);
+            let first = first.context("this node has no complete frozen copy")?;
+            Ok(first.join(FROZEN_TOKEN).symlink_metadata()?.modified()?)
+        })
+    }
+
+    /// Runs `job` on a thread that sees the backing directories instead of Havre's mounts.
+    fn uncovered<T: Send>(&self, job: impl FnOnce() -> Result<T> + Send) -> Result<T> {
+        let mut covered = Vec::new();
+        for directory in &self.directories {
+            let is_served =
+                fuse::mounted_at(directory)?.is_some_and(|it| fuse::is_replicated(&it.kind));
+            covered.extend((is_served || readonly::is_covered(directory)?).then_some(directory));
+        }
+        namespace::on_own_thread(|| {
+            namespace::unshare(UnshareFlags::FS | UnshareFlags::NEWNS)
+                .context("cannot create a mount namespace: run the command as root")?;
+            // A failover must not change what the job sees.
+            mount_change("/", MountPropagationFlags::PRIVATE | MountPropagationFlags::REC)?;
+            for directory in covered {
+                unmount(directory.canonicalize()?, UnmountFlags::DETACH)
+                    .with_context(|| format!("cannot look beneath {}", directory.display()))?;
+            }
+            job()
+        })
+    }
+
+    /// Returns the path of the data within each directory. It is empty for the whole directory.
+    pub const fn top(&self) -> &'static str {
+        match self.rfs.disk.kind {
+            ReplicatedKind::Block => IMAGE_NAME,
+            ReplicatedKind::Directory => "",
+        }
     }
 
     /// Creates empty staging folders. The frozen copy is removed if its room may be needed.
@@ -146,10 +169,7 @@ impl BackedUpData<'_> {
 
     /// Replaces the live data. The module must be stopped.
     pub fn restore(&self, source: RestoreSource, progress: CopyProgress<'_>) -> Result<()> {
-        let top = match self.rfs.disk.kind {
-            ReplicatedKind::Block => IMAGE_NAME.as_bytes(),
-            ReplicatedKind::Directory => b"",
-        };
+        let top = self.top().as_bytes();
         let (mut roots, mut sources) = (Vec::new(), Vec::new());
         for config in self.rfs.directories.iter().filter(|it| self.directories.contains(&it.dir)) {
             let root = root_handle(&config.dir)?;
