@@ -185,7 +185,14 @@ impl ModuleRestore<'_> {
              command, or start the module on the other node, which has the former data",
         )?;
         block_on(self.serve())?;
-        block_on(self.resynchronise(&nodes, is_saved)).context("the data were restored")
+        // The restore has taken effect, so it must not be repeated because of the other node.
+        if let Err(error) = block_on(self.resynchronise(&nodes, is_saved)) {
+            step(format!(
+                "{name} is NOT PROTECTED, because {error:#}. Remove the cause, and run `havre \
+                 second -m {name}` on the other node."
+            ));
+        }
+        Ok(())
     }
 
     /// Returns this node, and then the other node if it is alive.
@@ -333,10 +340,7 @@ impl ModuleRestore<'_> {
         is_saved: bool,
     ) -> Result<()> {
         let name = &self.module.name;
-        let Some((peer, _)) = nodes.get(1) else {
-            step(format!("When the other node is back, run `havre second -m {name}` there."));
-            return Ok(());
-        };
+        let (peer, _) = nodes.get(1).context("the other node is not responding")?;
         self.insist(peer, ModuleCommand::Second { full_resync: true }).await?;
         // The saved point holds the former data, so they need not also fit into the quarantine.
         let consent =

@@ -84,6 +84,9 @@ pub fn mark_of(open: FolderOpener, directory: &Path) -> io::Result<Option<(Resto
                  files: repeat `havre backup restore`, or make the other node primary"
             ),
         ),
-        RestoreMark::Finished => (mark, format!("{place} was restored from a restore point")),
+        RestoreMark::Finished => (mark, format!(
+            "{place} was restored from a restore point: run `havre prim --force` to use these data, \
+             or start the other node to discard them"
+        )),
     }))
 }
