@@ -110,7 +110,8 @@ pub(super) fn extract(
 }
 
 impl ModuleRestore<'_> {
-    pub(super) fn run(&self, skipped: &[PathBuf]) -> Result<()> {
+    /// Returns the data to restore. Refuses what can be refused while the application still runs.
+    fn check(&self, skipped: &[PathBuf]) -> Result<BackedUpData<'_>> {
         let (module, name) = (self.module, &self.module.name);
         let mut data = module.data(if self.point.is_some() { &[] } else { skipped });
         if let Some(point) = self.point {
@@ -143,6 +144,11 @@ impl ModuleRestore<'_> {
                 locks.ensure_writable().context(CANNOT_SAVE)?;
             }
         }
+        Ok(data)
+    }
+
+    pub(super) fn run(&self, skipped: &[PathBuf]) -> Result<()> {
+        let (module, name, data) = (self.module, &self.module.name, self.check(skipped)?);
         let nodes = block_on(self.nodes())?;
         let names = nodes[0].1.peers.iter().map(|peer| peer.name.as_str());
         let names = [module.membership.name()].into_iter().chain(names).zip(&nodes);
@@ -325,9 +331,9 @@ impl ModuleRestore<'_> {
                 }
                 bail!(
                     "the restore has had NO EFFECT, because this node has not become primary \
-                     ({why}). If the other node runs {name}, its data stay: repeat the restore when \
-                     both nodes are connected. Otherwise remove the cause, and run `havre prim \
-                     --force -m {name}` here"
+                     ({why}). If the other node runs {name}, its data stay: repeat the restore \
+                     when both nodes are connected. Otherwise remove the cause, and run `havre \
+                     prim --force -m {name}` here"
                 );
             }
             sleep(POLL).await;

@@ -84,9 +84,12 @@ pub fn mark_of(open: FolderOpener, directory: &Path) -> io::Result<Option<(Resto
                  files: repeat `havre backup restore`, or make the other node primary"
             ),
         ),
-        RestoreMark::Finished => (mark, format!(
-            "{place} was restored from a restore point: run `havre prim --force` to use these data, \
-             or start the other node to discard them"
-        )),
+        RestoreMark::Finished => (
+            mark,
+            format!(
+                "{place} was restored from a restore point: run `havre prim --force` to use these \
+             data, or start the other node to discard them"
+            ),
+        ),
     }))
 }
