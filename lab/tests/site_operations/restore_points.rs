@@ -58,5 +58,7 @@ fn the_points_survive_ransomware_and_the_loss_of_both_nodes() {
     give(site, 0, &from_sheet);
     backup.section("Recover a lost site").run(site);
     has_the_sale(site);
-    give(site, 0, &format!("havre backup cancel -m shop || true; {RESTIC} unlock; {RESTIC} check"));
+    // The check needs an exclusive lock. `backup now` waits for a scheduled point that has begun.
+    give(site, 0, "havre backup schedule -m shop --off; havre backup now -m shop");
+    give(site, 0, &format!("{RESTIC} check"));
 }
