@@ -361,7 +361,7 @@ fn the_other_node_continues_if_the_restoring_node_loses_power() {
     let mut restore = site.restore_until(0, "is stopped");
     site.pair.cluster.power_off(0).expect("a power cut");
     restore.wait().expect("it ends");
-    site.does(1, "waitstate ALONE");
+    site.does(1, "waitstate ALONE --timeout 120");
     site.shell(1, "[ -e later ]");
 }
 

@@ -10,7 +10,7 @@ use havre_core::{
 };
 
 use super::{BackupJobStatus, api, jobs};
-use crate::context::Console;
+use crate::{context::Console, exchange};
 
 const PREFIX: &str = "backup/restart/";
 
@@ -23,6 +23,10 @@ pub(super) async fn note(console: &Console, module: &str, stopped: &[String]) ->
         } else if console.shared.get::<bool>(&key).is_some() {
             console.shared.remove(&key).await?;
         }
+    }
+    // The other node needs its note at once, because this node may fail at any time.
+    for node in stopped.iter().filter(|node| *node != console.own_name()) {
+        exchange::with(console, node).await?;
     }
     Ok(())
 }

@@ -28,6 +28,7 @@ pub(crate) use self::status::{device, device_number, timestamps};
 use super::unnamed;
 use crate::fuse::pieces::{EarlyWriting, write_at};
 
+mod btrfs;
 mod content;
 mod paths;
 mod status;
@@ -288,7 +289,8 @@ impl FileHandle for LinuxHandle {
 
     fn free_bytes(&self) -> Option<u64> {
         let room = rustix::fs::fstatvfs(&self.0).ok().filter(|room| room.f_blocks > 0)?;
-        Some(room.f_bavail.saturating_mul(room.f_frsize))
+        let promised = btrfs::promised_bytes(&self.0).unwrap_or(0);
+        Some(room.f_bavail.saturating_mul(room.f_frsize).saturating_sub(promised))
     }
 
     fn reflink(&self, from: &dyn FileHandle) -> bool {
