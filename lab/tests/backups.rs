@@ -385,7 +385,8 @@ fn a_frozen_copy_of_reflinks_never_makes_an_overwrite_fail() {
     });
     let write =
         |text| format!("yes {text} | dd of=db bs=1M count=750 iflag=fullblock conv=notrunc,fsync");
-    site.shell(0, &write("one"));
+    // XFS would allocate hundreds of megabytes beyond the end of a growing file.
+    site.shell(0, &format!("truncate -s 750M db; {}", write("one")));
     // Unlinking a file does not free its blocks while a backup program has it open.
     let reads = format!("exec 3<{}/db", data.display());
     let readers = [0, 1].map(|node| site.slow_backup(node, &reads));
