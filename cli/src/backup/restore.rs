@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::{Context as _, Result, bail, ensure};
 use havre_console::backup::{
-    WorkerReport,
+    BackupJobStatus, WorkerReport, api,
     points::{BEFORE_RESTORE, RAW_NAMES, RestorePoint, shown_time},
     restic::{Restic, pattern_of},
 };
@@ -153,7 +153,7 @@ impl ModuleRestore<'_> {
         let names = nodes[0].1.peers.iter().map(|peer| peer.name.as_str());
         let names = [module.membership.name()].into_iter().chain(names).zip(&nodes);
         let running = names.filter(|(_, (_, status))| !is_stopped(status));
-        deliver(&WorkerReport::Stopped(running.map(|(name, _)| name.to_owned()).collect()))?;
+        block_on(self.announce_stop(running.map(|(name, _)| name.to_owned()).collect()))?;
         let mut lock = None;
         let prepared = block_on(self.stop(&nodes)).and_then(|()| {
             lock = Some(restoring::lock(&module.notes)?);
@@ -220,6 +220,23 @@ impl ModuleRestore<'_> {
             }
         }
         Ok(nodes)
+    }
+
+    /// Returns when the daemon has stored and sent the note that these nodes must start again. The
+    /// daemon handles reports in order, so it shows the step only after that.
+    async fn announce_stop(&self, running: Vec<String>) -> Result<()> {
+        let (name, begun) = (&self.module.name, Instant::now());
+        let text = format!("{name} is being stopped.");
+        deliver(&WorkerReport::Stopped(running))?;
+        step(text.clone());
+        loop {
+            let job: Option<BackupJobStatus> = self.module.client.get(&api::job_path(name)).await?;
+            if job.is_some_and(|job| job.steps.contains(&text)) {
+                return Ok(());
+            }
+            ensure!(begun.elapsed() < REACTION * 4, "the daemon cannot record the restore");
+            sleep(POLL).await;
+        }
     }
 
     async fn stop(&self, nodes: &[(AdminClient, ModuleStatus)]) -> Result<()> {
