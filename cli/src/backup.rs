@@ -19,6 +19,8 @@ mod repository;
 #[cfg(target_os = "linux")]
 mod restore;
 #[cfg(target_os = "linux")]
+mod unpacking;
+#[cfg(target_os = "linux")]
 mod work;
 
 use std::{

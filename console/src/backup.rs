@@ -13,7 +13,7 @@
 //! | [`points`] | lists the points, and says which have expired |
 //! | `plan` | the schedule of a module, and the age of its newest point |
 //! | `jobs` | chooses the node for a job, and supervises the child process |
-//! | `restart` | starts a module again after an interrupted restore |
+//! | [`recovery`] | brings the application back after an interrupted restore |
 //! | [`api`] | the routes for the command line |
 //! | `page`, `browse` | the console's pages |
 
@@ -23,8 +23,8 @@ mod jobs;
 mod page;
 mod plan;
 pub mod points;
+pub mod recovery;
 mod repository;
-mod restart;
 pub mod restic;
 pub(crate) mod words;
 

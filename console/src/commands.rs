@@ -108,7 +108,10 @@ async fn run_command(
         (Some(node), _) => return Err(unknown(&node, "a node of this module")),
         (
             None,
-            ModuleCommand::Prim { .. } | ModuleCommand::Second { .. } | ModuleCommand::Drain { .. },
+            ModuleCommand::Prim { .. }
+            | ModuleCommand::PrimRestored { .. }
+            | ModuleCommand::Second { .. }
+            | ModuleCommand::Drain { .. },
         ) => {
             let text = format!("{word} applies to one node: specify the node with ?node=");
             return Err(RefusedRequest::new(StatusCode::BAD_REQUEST, text));

@@ -169,7 +169,7 @@ impl Lineage {
         self
     }
 
-    fn knows(&self, generation: Generation) -> bool {
+    pub(crate) fn knows(&self, generation: Generation) -> bool {
         self.current == Some(generation) || self.ancestors.contains(&generation)
     }
 }

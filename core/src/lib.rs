@@ -22,6 +22,7 @@
 //! - [`farm`] decides which member of a farm serves which clients.
 //! - [`replication`] controls both ends of the data path, the dirty regions and resyncs.
 //! - [`reconfiguration`] changes the members of a running cluster.
+//! - [`restoration`] decides the steps of a restore, and what follows its interruption.
 //! - [`verdict`] decides whether the application would survive a failure now. It uses the status of
 //!   all nodes.
 //!
@@ -54,6 +55,7 @@
 //! | How is the application fenced? | `module/mirror/primary.rs` | `fence` |
 //! | What happens when a disk fails or hangs? | `module/mirror/health.rs` | `act_on_health` |
 //! | Does a failed start lead to a failback? | `module/mirror/failback.rs` | `fails_back` |
+//! | What follows an interrupted restore? | `restoration/recovery.rs` | `next` |
 //! | Was a node restored from a snapshot? | `module/mirror/edition.rs` | `is_restored` |
 //! | Is a switchover or another command refused? | `module/mirror/command.rs` | `refusal` |
 //! | Which steps start the application in a failover? | `module/procedure.rs` | `promote` |
@@ -118,6 +120,7 @@ pub mod quorum;
 pub mod reconfiguration;
 pub mod replication;
 pub mod resource;
+pub mod restoration;
 pub mod rng;
 pub mod rules;
 pub mod status;

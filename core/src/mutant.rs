@@ -187,6 +187,12 @@ mutants! {
     FrozenHoldOutlastsTakeover,
     /// A restore marks its directories only after it has changed the files.
     FrozenRestoreMarkedLate,
+    /// Restored data are served although the witness knows that the peer has continued.
+    RestoreOverridesWitness,
+    /// A restore drops the notes that start the module again before it replaces the files.
+    RestoreForgetsRestart,
+    /// An interrupted restore is not resumed, although no node has the former data.
+    RestoreNotResumed,
 }
 
 #[cfg(feature = "mutants")]

@@ -264,13 +264,10 @@ fn scheduled_points_follow_a_failover_and_a_lost_repository_is_reported() {
 }
 
 #[test]
-fn a_mixture_is_never_served_and_a_failed_restore_starts_the_module_again() {
+fn a_mixture_is_never_served() {
     need::root();
-    let site = BackupSite::with_ledger(Disks::Directories);
-    site.shell(0, "echo old >a; echo old >z; sync a z");
-    site.does(0, "backup now");
+    let site = site_with_changed_files();
     // An immutable file makes the restore fail halfway.
-    site.shell(0, "echo new >a; echo new >z; sync a z");
     site.does(0, "-H * stop");
     site.does(0, "-H * waitstop");
     site.shell(0, "chattr +i z");
@@ -295,6 +292,52 @@ fn a_mixture_is_never_served_and_a_failed_restore_starts_the_module_again() {
     site.shell(primary, "rm a; sync .");
     site.does(1 - primary, "backup restore --frozen --no-save --yes");
     assert_eq!(site.shell(primary, "cat a"), "newer\n");
+}
+
+/// Returns a site whose point has the files `a` and `z`, which have changed since.
+fn site_with_changed_files() -> BackupSite {
+    let site = BackupSite::with_ledger(Disks::Directories);
+    site.shell(0, "echo old >a; echo old >z; sync a z");
+    site.does(0, "backup now");
+    site.shell(0, "echo new >a; echo new >z; sync a z");
+    site
+}
+
+/// Makes a restore on node1 fail between the files `a` and `z`. `z` stays immutable.
+fn leave_mixture(site: &BackupSite) {
+    let mut restore = site.restore_until(0, "is stopped");
+    site.shell(0, "chattr +i z");
+    assert!(!restore.wait().expect("it ends").success());
+}
+
+#[test]
+#[ignore = "soak: waits for several timeouts"]
+fn after_a_mixture_the_former_data_are_served_or_the_restore_is_resumed() {
+    need::root();
+    let mut site = site_with_changed_files();
+    leave_mixture(&site);
+    let started = site.tries(1, "waitstate PRIM --timeout 60");
+    drop(site.tries(0, "stop"));
+    site.does(0, "waitstop");
+    site.shell(0, "chattr -i z");
+    started.expect("the other node serves");
+    assert_eq!(site.shell(0, "cat a z") + &site.shell(1, "cat a z"), "new\n".repeat(4));
+
+    site.does(0, "start");
+    site.does(1, "waitstate PRIM --timeout 60");
+    site.does(1, "swap");
+    site.does(0, "waitstate PRIM --timeout 60");
+    site.pair.cluster.power_off(1).expect("a power cut");
+    site.does(0, "waitstate ALONE --timeout 60");
+    leave_mixture(&site);
+    assert_eq!(site.shell(0, "chattr -i z; cat a z"), "old\nnew\n");
+    site.pair.cluster.power_off(0).expect("a power cut");
+    site.pair.cluster.revive(0).expect("it boots");
+    assert!(comes_true(|| site.tries(0, "waitstate ALONE --timeout 120").is_ok()));
+    assert_eq!(site.shell(0, "cat a z"), "old\nold\n");
+    site.pair.cluster.revive(1).expect("it boots");
+    assert_eq!(site.pair.wait_until_whole(LIMIT).ok(), Some(0));
+    assert_eq!(site.shell(1, "cat a z"), "old\nold\n");
 }
 
 #[test]

@@ -5,6 +5,7 @@ pub mod directories;
 pub mod files;
 pub mod journals;
 pub mod layouts;
+pub mod restores;
 pub mod seeds;
 pub mod shards;
 

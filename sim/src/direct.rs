@@ -49,6 +49,7 @@ mod node;
 mod os;
 mod queue;
 pub(crate) mod rehearsal;
+pub mod restores;
 mod service;
 mod store;
 mod timely;

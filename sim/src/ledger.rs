@@ -64,7 +64,7 @@ impl WriteLedger {
                 }
             }
             Fact::Commanded(host, command) if host.index() < 2 => match command {
-                ModuleCommand::Prim { .. } => self.commanded[host.index()] = true,
+                _ if command.is_prim() => self.commanded[host.index()] = true,
                 ModuleCommand::Stop | ModuleCommand::ForceStop => {
                     self.commanded[host.index()] = false
                 }

@@ -17,7 +17,7 @@
 //! same run, so every failure can be replayed. scenarios/README.md describes the scenario files.
 //!
 //! **Commands and searches**
-//! - [`command`] implements `havre-sim run`, `fuzz`, `merge`, `shrink`, `files` and `members`.
+//! - [`command`] implements `havre-sim run`, `fuzz`, `merge`, `shrink` and the other commands.
 //! - [`fuzz`] runs a plan with many seeds, and [`shrink`] minimises a plan that fails.
 //! - [`digest`] hashes timelines, to check that two builds behave identically.
 //! - [`incident`] replays the input journal of a real node.
@@ -37,6 +37,7 @@
 //! - [`files`] tests directory replication on simulated file systems. It has its own scripts and
 //!   checks, and does not use plans.
 //! - [`layouts`] tests membership changes on any number of machines. It does not use plans either.
+//! - [`direct::restores`] interrupts restores on the direct engine, with faults of its own.
 //!
 //! **Simulated hardware and data path**
 //! - [`net`] simulates links that lose, delay, duplicate and reorder messages, or are cut.

@@ -142,6 +142,8 @@ enum SimulatorCommand {
     Files(DirectoriesCommand),
     /// Change the members of simulated clusters under power cuts and partitions.
     Members(havre_sim::command::layouts::MembersSearch),
+    /// Restore simulated mirrors, and interrupt the restores with power cuts and partitions.
+    Restores(havre_sim::command::restores::RestoresSearch),
     /// Shows the timeline of one seed, or replays the journal of a real node.
     ///
     /// A seed is run twice, to check that the run is deterministic.
@@ -265,12 +267,13 @@ fn main() -> ExitCode {
 
 fn perform(subject: ClusterKind, command: SimulatorCommand) -> u8 {
     use SimulatorCommand::{
-        Bench, Digest, Explain, Files, Fuzz, Members, Merge, Replay, Run, Shrink,
+        Bench, Digest, Explain, Files, Fuzz, Members, Merge, Replay, Restores, Run, Shrink,
     };
     let recipe = |liveness| PlanRecipe { subject, ending: ending(liveness) };
     match command {
         Files(command) => command.perform(),
         Members(search) => search.perform(),
+        Restores(search) => search.perform(),
         Run { paths, engine, runs, seed, reports } => {
             let batch = ScenarioBatch { engine, runs, base: seed };
             with_results(&reports, engine.name(), |results| batch.run(&paths, results))

@@ -92,10 +92,10 @@ pub(crate) fn recipe(mutant: Mutant) -> PlanRecipe {
 
 /// Returns the planted bugs that random plans expose.
 fn by_seed() -> impl Iterator<Item = &'static Mutant> {
-    // The bugs in directory replication are tested in `files.rs`, and those in membership changes
-    // in `layouts.rs`.
+    // The bugs in directory replication are tested in `files.rs`, those in membership changes
+    // in `layouts.rs`, and those in restores in `restores.rs`.
     let is_elsewhere =
-        |name: &str| ["File", "Frozen", "Layout"].iter().any(|it| name.starts_with(it));
+        |name: &str| ["File", "Frozen", "Layout", "Restore"].iter().any(|it| name.starts_with(it));
     Mutant::ALL.iter().filter(move |mutant| !by_scenario(mutant) && !is_elsewhere(mutant.name()))
 }
 

@@ -13,6 +13,7 @@ mod modules;
 mod pair;
 mod reports;
 mod restored;
+mod restores;
 mod scenarios;
 mod scripts;
 mod verdict;

@@ -57,9 +57,13 @@ fn simulator(budget: &str) -> Vec<String> {
     let build = "--locked --profile dist --package havre-sim";
     let planted = format!("test {build} --test main -- --ignored found_within_the_seed_limit");
     let fuzz = |options| format!("run {build} -- fuzz --budget {budget} {options}");
-    let others =
-        ["files enumerate --depth 4", "files fuzz --seeds 100000", "members --seeds 10000"]
-            .map(|how| format!("run {build} -- {how}"));
+    let others = [
+        "files enumerate --depth 4",
+        "files fuzz --seeds 100000",
+        "members --seeds 10000",
+        "restores --seeds 20000",
+    ]
+    .map(|how| format!("run {build} -- {how}"));
     [planted].into_iter().chain(CAMPAIGNS.map(fuzz)).chain(others).collect()
 }
 

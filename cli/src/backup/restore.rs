@@ -1,41 +1,45 @@
-//! The steps of a restore. The live data change only after the whole point has been unpacked beside
-//! them. If an earlier step fails, the module is started again as it was.
+//! Carries out the steps of a restore, which [`havre_core::restoration`] decides. The live data
+//! change only after the whole point has been unpacked beside them.
 
 use std::{
-    ffi::OsStr,
-    path::{Component, Path, PathBuf},
+    fs::File,
+    io,
+    path::PathBuf,
+    sync::mpsc,
+    thread,
     time::{Duration, Instant},
 };
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use havre_console::backup::{
-    BackupJobStatus, WorkerReport, api,
-    points::{BEFORE_RESTORE, RAW_NAMES, RestorePoint, shown_time},
-    restic::{Restic, pattern_of},
+    BackupRequest, BackupTask, WorkerReport,
+    points::{BEFORE_RESTORE, RestorePoint, shown_time},
+    recovery::{PROMISE, RestoreNote},
+    restic::Restic,
 };
 use havre_core::{
-    effect::ModuleCommand,
     generation::CopyState,
-    status::{ModuleStatus, Phase, State, WaitReason},
+    restoration::{
+        PairView, RestoreAction, RestoreEnd, RestoreSequence, RestoreSide, RestoreStart,
+    },
+    status::{ModuleStatus, WaitReason},
 };
-use havre_linux::storage::volume::backup::{BackedUpData, RestoreSource, raw_names, staging_of};
+use havre_linux::storage::volume::backup::{BackedUpData, RestoreSource, staging_of};
 use havre_runtime::{
-    api::{client::AdminClient, sequence},
+    api::client::AdminClient,
     events::time::now_ms,
-    system::store::create_private_dir,
     terminal::bytes,
     volume::{frozen::restoring, quarantine::QuarantineConsent},
 };
-use tokio::time::sleep;
+use rustix::process::{Signal, kill_current_process_group};
 
-use super::work::{LockedModule, deliver, progress, report, step};
+use super::{
+    unpacking::unpack,
+    work::{LockedModule, progress, report, step},
+};
 use crate::block_on;
 
 const POLL: Duration = Duration::from_millis(100);
-/// How long a stop or a start may take.
-const STEP_LIMIT: Duration = Duration::from_mins(15);
-/// How long a command may be refused, or may have no visible effect.
-const REACTION: Duration = Duration::from_secs(15);
 const CANNOT_SAVE: &str = "the present data cannot be saved; --no-save restores without that";
 
 pub(super) struct ModuleRestore<'a> {
@@ -44,22 +48,34 @@ pub(super) struct ModuleRestore<'a> {
     /// The point, or `None` for the frozen copy.
     pub(super) point: Option<&'a RestorePoint>,
     pub(super) saves_first: bool,
+    /// The directories that the frozen copy lacks.
+    pub(super) skipped: &'a [PathBuf],
 }
 
-fn is_stopped(status: &ModuleStatus) -> bool {
-    status.state == State::Stop && status.phase != Phase::Transient
-}
+/// The connection on which the daemon confirms that it has stored a note.
+struct NoteKeeper(mpsc::Receiver<()>);
 
-/// Returns whether the other node runs the application, according to itself or to the witness.
-fn runs_elsewhere(status: &ModuleStatus) -> bool {
-    let mut states = status.peers.iter().filter(|peer| peer.alive).filter_map(|peer| peer.state);
-    matches!(status.wait, Some(WaitReason::LeaseHeld(_)))
-        || states.any(|(state, _)| matches!(state, State::Prim | State::Alone))
+struct RunningRestore<'a> {
+    restore: &'a ModuleRestore<'a>,
+    start: RestoreStart,
+    data: BackedUpData<'a>,
+    keeper: NoteKeeper,
+    peer_name: String,
+    /// Keeps the module from starting on this node, from the saving to the end of the replacement.
+    lock: Option<File>,
+    /// Whether the latest data were saved as a point.
+    is_saved: bool,
+    has_changed_files: bool,
+    /// Why the last command was refused, or why the other node did not respond.
+    refusal: Option<String>,
 }
 
 fn trouble(status: &ModuleStatus) -> String {
     let why = status.failed_script.clone().or(status.problem.clone());
-    let why = why.or(status.wait.as_ref().map(ToString::to_string));
+    let why = why.or(status.wait.as_ref().map(|wait| match wait {
+        WaitReason::LeaseHeld(_) => "the witness says that the other node is primary".to_owned(),
+        wait => wait.to_string(),
+    }));
     format!(
         "{} {}: {}",
         status.state,
@@ -68,52 +84,28 @@ fn trouble(status: &ModuleStatus) -> String {
     )
 }
 
-fn unpack(restic: &Restic<'_>, point: &RestorePoint, path: &Path, into: &Path) -> Result<()> {
-    // restic has had this option since version 0.15.
-    let help = restic.run(&["restore", "--help"])?;
-    let sparse = String::from_utf8_lossy(&help).contains("--sparse").then_some("--sparse");
-    let include = format!("--include={}", pattern_of(path));
-    let words = ["restore", "--no-lock", &include].into_iter().chain(sparse).map(OsStr::new);
-    let rest = ["--target".as_ref(), into.as_os_str(), "--".as_ref(), point.id.as_ref()];
-    restic.run_in(Path::new("/"), &Vec::from_iter(words.chain(rest)))?;
-    let Some(description) = &point.raw_names else { return Ok(()) };
-    let raw = restic.run(&["dump", "--no-lock", "--", description, &format!("/{RAW_NAMES}")])?;
-    Ok(raw_names::repair(into, &serde_json::from_slice::<Vec<_>>(&raw)?)?)
-}
+impl NoteKeeper {
+    /// From now on, the job ends with its daemon, because a new daemon starts the module again.
+    fn connect() -> Self {
+        let (sender, receiver) = mpsc::channel();
+        thread::spawn(move || {
+            let _ = io::stdin().lines().map_while(Result::ok).try_for_each(|_| sender.send(()));
+            kill_current_process_group(Signal::KILL)
+        });
+        Self(receiver)
+    }
 
-/// Unpacks one file or folder. A relative path begins in the point's only directory.
-pub(super) fn extract(
-    restic: &Restic<'_>,
-    point: &RestorePoint,
-    path: &Path,
-    into: &Path,
-) -> Result<()> {
-    let path = match &point.directories[..] {
-        [only] => only.join(path),
-        _ => path.to_owned(),
-    };
-    let path = PathBuf::from_iter(path.components());
-    ensure!(
-        point.directories.iter().any(|it| path.starts_with(it))
-            && path.components().all(|it| it != Component::ParentDir),
-        "{} is not inside the point's directories: give its whole path",
-        path.display()
-    );
-    let is_empty = into.read_dir().map_or(true, |mut entries| entries.next().is_none());
-    ensure!(into.is_absolute() && is_empty, "{} must be a new or empty folder", into.display());
-    create_private_dir(into).with_context(|| into.display().to_string())?;
-    unpack(restic, point, &path, into)?;
-    let unpacked = into.join(path.strip_prefix("/")?);
-    ensure!(unpacked.symlink_metadata().is_ok(), "the point does not contain {}", path.display());
-    step(format!("The version of {} UTC is now at {}.", point.time(), unpacked.display()));
-    Ok(())
+    fn store(&self, note: RestoreNote) -> Result<()> {
+        report(&WorkerReport::Note(note));
+        self.0.recv().context("the daemon has stopped")
+    }
 }
 
 impl ModuleRestore<'_> {
     /// Returns the data to restore. Refuses what can be refused while the application still runs.
-    fn check(&self, skipped: &[PathBuf]) -> Result<BackedUpData<'_>> {
+    fn check(&self) -> Result<BackedUpData<'_>> {
         let (module, name) = (self.module, &self.module.name);
-        let mut data = module.data(if self.point.is_some() { &[] } else { skipped });
+        let mut data = module.data(if self.point.is_some() { &[] } else { self.skipped });
         if let Some(point) = self.point {
             if let Some(unknown) =
                 point.directories.iter().find(|it| !data.directories.contains(it))
@@ -147,127 +139,6 @@ impl ModuleRestore<'_> {
         Ok(data)
     }
 
-    pub(super) fn run(&self, skipped: &[PathBuf]) -> Result<()> {
-        let (module, name, data) = (self.module, &self.module.name, self.check(skipped)?);
-        let nodes = block_on(self.nodes())?;
-        let names = nodes[0].1.peers.iter().map(|peer| peer.name.as_str());
-        let names = [module.membership.name()].into_iter().chain(names).zip(&nodes);
-        let running = names.filter(|(_, (_, status))| !is_stopped(status));
-        block_on(self.announce_stop(running.map(|(name, _)| name.to_owned()).collect()))?;
-        let mut lock = None;
-        let prepared = block_on(self.stop(&nodes)).and_then(|()| {
-            lock = Some(restoring::lock(&module.notes)?);
-            let status = block_on(self.ensure_stopped())?;
-            let is_saved = self.prepare(&data, &status)?;
-            block_on(self.ensure_stopped())?;
-            // A new daemon would start the module while the files are being replaced.
-            deliver(&WorkerReport::Stopped(Vec::new()))?;
-            restoring::note_unfinished(&module.notes)?;
-            Ok(is_saved)
-        });
-        let is_saved = match prepared {
-            Ok(is_saved) => is_saved,
-            Err(error) => {
-                drop((lock.as_ref().map(|_| data.remove_staging()), lock));
-                block_on(self.start_as_before(&nodes))?;
-                return Err(error.context("nothing was restored, and the data are as they were"));
-            }
-        };
-        step("The files are being replaced.".to_owned());
-        let source = self.point.map_or(RestoreSource::FrozenCopy, |_| RestoreSource::Staging);
-        let (mut written, mut shown_at) = (0, Instant::now());
-        let restored = data.restore(source, &mut |more| {
-            written += more;
-            if shown_at.elapsed() > POLL {
-                shown_at = Instant::now();
-                progress(format!("{} have been replaced.", bytes(written)));
-            }
-            Ok(())
-        });
-        restored.iter().for_each(|()| restoring::forget_unfinished(&module.notes));
-        drop((data.remove_staging(), lock));
-        restored.context(
-            "the restore is unfinished, and the module is stopped. Remove the cause and repeat the \
-             command, or start the module on the other node, which has the former data",
-        )?;
-        block_on(self.serve())?;
-        // The restore has taken effect, so it must not be repeated because of the other node.
-        if let Err(error) = block_on(self.resynchronise(&nodes, is_saved)) {
-            step(format!(
-                "{name} is NOT PROTECTED, because {error:#}. Remove the cause, and run `havre \
-                 second -m {name}` on the other node."
-            ));
-        }
-        Ok(())
-    }
-
-    /// Returns this node, and then the other node if it is alive.
-    async fn nodes(&self) -> Result<Vec<(AdminClient, ModuleStatus)>> {
-        let (own, name) = (&self.module.client, &self.module.name);
-        let status = own.module_status(name).await?;
-        let mut nodes = vec![(own.clone(), status.clone())];
-        for peer in &status.peers {
-            let client = own.clone().on_node(&peer.name);
-            match client.module_status(name).await {
-                Ok(status) => nodes.push((client, status)),
-                Err(error) if peer.alive => bail!("{} cannot be stopped: {error}", peer.name),
-                Err(_) if runs_elsewhere(&status) => bail!(
-                    "{} is not responding, but the witness says that it runs {name}: repair the \
-                     network, or give the command there",
-                    peer.name
-                ),
-                Err(_) => step(format!("{} is not responding, so it is left out.", peer.name)),
-            }
-        }
-        Ok(nodes)
-    }
-
-    /// Returns when the daemon has stored and sent the note that these nodes must start again. The
-    /// daemon handles reports in order, so it shows the step only after that.
-    async fn announce_stop(&self, running: Vec<String>) -> Result<()> {
-        let (name, begun) = (&self.module.name, Instant::now());
-        let text = format!("{name} is being stopped.");
-        deliver(&WorkerReport::Stopped(running))?;
-        step(text.clone());
-        loop {
-            let job: Option<BackupJobStatus> = self.module.client.get(&api::job_path(name)).await?;
-            if job.is_some_and(|job| job.steps.contains(&text)) {
-                return Ok(());
-            }
-            ensure!(begun.elapsed() < REACTION * 4, "the daemon cannot record the restore");
-            sleep(POLL).await;
-        }
-    }
-
-    async fn stop(&self, nodes: &[(AdminClient, ModuleStatus)]) -> Result<()> {
-        let (name, begun) = (&self.module.name, Instant::now());
-        let running = nodes.iter().filter(|(_, status)| !is_stopped(status)).collect();
-        for (client, _) in sequence::sorted(ModuleCommand::Stop, running, |(_, status)| status) {
-            client.give(name, ModuleCommand::Stop, None).await?;
-        }
-        for (client, _) in nodes {
-            while !is_stopped(&client.module_status(name).await?) {
-                ensure!(begun.elapsed() < STEP_LIMIT, "{name} does not stop");
-                sleep(POLL).await;
-            }
-        }
-        // This node hears of the other node's stop only with the next heartbeat.
-        let stopped = Instant::now();
-        while self.ensure_stopped().await.is_err() && stopped.elapsed() < REACTION {
-            sleep(POLL).await;
-        }
-        step(format!("{name} is stopped."));
-        Ok(())
-    }
-
-    /// Returns this node's status.
-    async fn ensure_stopped(&self) -> Result<ModuleStatus> {
-        let status = self.module.client.module_status(&self.module.name).await?;
-        let is_started = !is_stopped(&status) || runs_elsewhere(&status);
-        ensure!(!is_started, "the module was started again meanwhile");
-        Ok(status)
-    }
-
     /// Saves the present data and unpacks the point. Returns whether the latest data were saved.
     fn prepare(&self, data: &BackedUpData<'_>, status: &ModuleStatus) -> Result<bool> {
         let module = self.module;
@@ -299,96 +170,196 @@ impl ModuleRestore<'_> {
         Ok(saver.is_some() && status.up_to_date)
     }
 
-    /// If a node cannot be started now, its daemon does that after the job has ended.
-    async fn start_as_before(&self, nodes: &[(AdminClient, ModuleStatus)]) -> Result<()> {
-        let mut is_started = true;
-        for (client, _) in nodes.iter().filter(|(_, before)| !is_stopped(before)) {
-            is_started &= client.give(&self.module.name, ModuleCommand::Start, None).await.is_ok();
+    pub(super) fn resume(&self) -> Result<()> {
+        let Some(start) = self.module.data(&[]).resumption()? else {
+            step("The interrupted restore has left nothing to complete.".to_owned());
+            return NoteKeeper::connect().store(RestoreNote::Resumption(None));
+        };
+        step("No node has the former data, so the interrupted restore is resumed.".to_owned());
+        if start == RestoreStart::AtRestoredData {
+            restoring::forget_unfinished(&self.module.notes);
         }
-        if is_started {
-            report(&WorkerReport::Stopped(Vec::new()));
+        self.run(start)
+    }
+
+    pub(super) fn run(&self, start: RestoreStart) -> Result<()> {
+        let keeper = NoteKeeper::connect();
+        let mut running = RunningRestore {
+            restore: self,
+            start,
+            data: match start {
+                RestoreStart::AtRestoredData => self.module.data(&[]),
+                RestoreStart::Requested | RestoreStart::AtMixture => self.check()?,
+            },
+            keeper,
+            peer_name: String::new(),
+            lock: None,
+            is_saved: false,
+            has_changed_files: start != RestoreStart::Requested,
+            refusal: None,
+        };
+        let result = running.follow_sequence();
+        running.unlock();
+        match running.has_changed_files {
+            true => result,
+            false => result.context("nothing was restored, and the data are as they were"),
+        }
+    }
+}
+
+impl RunningRestore<'_> {
+    fn client(&self, side: RestoreSide) -> AdminClient {
+        let own = self.restore.module.client.clone();
+        match side {
+            RestoreSide::Own => own,
+            RestoreSide::Peer => own.on_node(&self.peer_name),
+        }
+    }
+
+    fn follow_sequence(&mut self) -> Result<()> {
+        let (module, begun) = (self.restore.module, Instant::now());
+        let now = || havre_core::time::Instant::ZERO + begun.elapsed();
+        let (mut sequence, mut asks_peer) = (RestoreSequence::new(now(), self.start), true);
+        loop {
+            let own = block_on(async { Ok(module.client.module_status(&module.name).await?) })?;
+            let heard = own.peers.first().context("a mirror has two nodes")?;
+            self.peer_name.clone_from(&heard.name);
+            // A request to a node that is switched off takes long to fail.
+            let (client, is_asked) = (self.client(RestoreSide::Peer), asks_peer || heard.alive);
+            let peer =
+                is_asked.then(|| block_on(async { Ok(client.module_status(&module.name).await?) }));
+            let peer =
+                peer.and_then(|it| it.map_err(|why| self.refusal = Some(why.to_string())).ok());
+            asks_peer = peer.is_some();
+            let pair = PairView { own: &own, peer: peer.as_ref() };
+            match sequence.next(now(), pair) {
+                RestoreAction::End(end) => return self.end(end, pair),
+                RestoreAction::Give(side, command) => {
+                    let client = self.client(side);
+                    let given =
+                        block_on(async { Ok(client.give(&module.name, command, None).await?) });
+                    self.refusal = given.err().map(|error| error.to_string());
+                    match self.refusal {
+                        None => sequence.accepted(now()),
+                        Some(_) => thread::sleep(POLL * 3),
+                    }
+                }
+                action => self.carry_out(action, pair)?,
+            }
+        }
+    }
+
+    fn carry_out(&mut self, action: RestoreAction, pair: PairView<'_>) -> Result<()> {
+        let (module, name) = (self.restore.module, &self.restore.module.name);
+        let node = |side| match side {
+            RestoreSide::Own => module.membership.name().to_owned(),
+            RestoreSide::Peer => self.peer_name.clone(),
+        };
+        match action {
+            RestoreAction::NoteRestart(side) => {
+                self.keeper.store(RestoreNote::Restart(node(side)))?;
+                progress(format!("{name} is being stopped."));
+            }
+            RestoreAction::ForgetRestart(side) => {
+                self.keeper.store(RestoreNote::NoRestart(node(side)))?;
+            }
+            RestoreAction::Prepare => {
+                if pair.peer.is_none() {
+                    step(format!("{} is not responding, so it is left out.", self.peer_name));
+                }
+                self.lock = Some(restoring::lock(&module.notes)?);
+                step(format!("{name} is stopped."));
+                let is_needed = self.start == RestoreStart::Requested || self.data.is_mixture();
+                ensure!(is_needed, "the other node has begun to replace the mixture");
+                // A node that is not responding may have later data.
+                self.is_saved = self.restore.prepare(&self.data, pair.own)? && pair.peer.is_some();
+            }
+            RestoreAction::Replace => self.replace()?,
+            RestoreAction::Serves => {
+                self.keeper.store(RestoreNote::Resumption(None))?;
+                step(format!("{name} runs on the restored data."));
+            }
+            RestoreAction::Resynchronise => self.let_resync_continue(),
+            _ => thread::sleep(POLL),
         }
         Ok(())
     }
 
-    /// Gives a command. It is repeated, because a node may not have seen the other's new state yet.
-    async fn insist(&self, client: &AdminClient, command: ModuleCommand) -> Result<()> {
-        let begun = Instant::now();
-        loop {
-            match client.give(&self.module.name, command, None).await {
-                Err(_) if begun.elapsed() < REACTION => sleep(POLL * 3).await,
-                given => return Ok(given?),
+    fn replace(&mut self) -> Result<()> {
+        let ModuleRestore { module, restic, point, .. } = *self.restore;
+        let repository = restic.map(|it| it.repository.name.clone());
+        let request =
+            BackupRequest { repository, task: BackupTask::Resume { point: point.cloned() } };
+        self.keeper.store(RestoreNote::Resumption(Some(request)))?;
+        restoring::note_unfinished(&module.notes)?;
+        self.has_changed_files = true;
+        step("The files are being replaced.".to_owned());
+        let source = point.map_or(RestoreSource::FrozenCopy, |_| RestoreSource::Staging);
+        let (mut written, mut shown_at) = (0, Instant::now());
+        let restored = self.data.restore(source, &mut |more| {
+            written += more;
+            if shown_at.elapsed() > POLL {
+                shown_at = Instant::now();
+                progress(format!("{} have been replaced.", bytes(written)));
             }
-        }
+            Ok(())
+        });
+        restored.map_err(|error| anyhow!("the restore is unfinished: {error:#}. {PROMISE}"))?;
+        restoring::forget_unfinished(&module.notes);
+        self.unlock();
+        Ok(())
     }
 
-    /// Starts the application on the restored data.
-    async fn serve(&self) -> Result<()> {
-        let (own, name, begun) = (&self.module.client, &self.module.name, Instant::now());
-        let given = self.insist(own, ModuleCommand::Prim { full_resync: true, force: true }).await;
-        loop {
-            let status = own.module_status(name).await?;
-            if matches!(status.state, State::Alone | State::Prim) && status.phase == Phase::Ready {
-                step(format!("{name} runs on the restored data."));
-                return Ok(());
-            }
-            let why = given.as_ref().map_or_else(ToString::to_string, |()| trouble(&status));
-            ensure!(
-                status.failed_script.is_none() && begun.elapsed() < STEP_LIMIT,
-                "the data were restored, but the application does not start; {why}"
-            );
-            // The node cancels `prim` if the other node is primary, or may be.
-            let is_late = given.is_err() || begun.elapsed() > REACTION;
-            let is_stuck = is_stopped(&status)
-                || status.problem.is_some() && !status.application
-                || status.wait.as_ref().is_some_and(|it| *it != WaitReason::Transition);
-            if status.state == State::Second || runs_elsewhere(&status) || is_late && is_stuck {
-                if is_stopped(&status) && given.is_err() {
-                    self.insist(own, ModuleCommand::Start).await?;
-                }
-                bail!(
-                    "the restore has had NO EFFECT, because this node has not become primary \
-                     ({why}). If the other node runs {name}, its data stay: repeat the restore \
-                     when both nodes are connected. Otherwise remove the cause, and run `havre \
-                     prim --force -m {name}` here"
-                );
-            }
-            sleep(POLL).await;
-        }
+    fn unlock(&mut self) {
+        // The next data path removes what cannot be removed now.
+        drop(self.lock.take().map(|lock| (self.data.remove_staging(), lock)));
     }
 
-    async fn resynchronise(
-        &self,
-        nodes: &[(AdminClient, ModuleStatus)],
-        is_saved: bool,
-    ) -> Result<()> {
-        let name = &self.module.name;
-        let (peer, _) = nodes.get(1).context("the other node is not responding")?;
-        self.insist(peer, ModuleCommand::Second { full_resync: true }).await?;
+    fn let_resync_continue(&self) {
+        let (peer, name) = (self.client(RestoreSide::Peer), &self.restore.module.name);
         // The saved point holds the former data, so they need not also fit into the quarantine.
         let consent =
-            if is_saved { QuarantineConsent::Discard } else { QuarantineConsent::Quarantine };
-        let mut moved_at = Instant::now();
-        loop {
-            let status = peer.module_status(name).await?;
-            if matches!(status.state, State::Second | State::Prim) && status.phase == Phase::Ready {
-                step("Both nodes have the restored data.".to_owned());
-                return Ok(());
-            }
+            if self.is_saved { QuarantineConsent::Discard } else { QuarantineConsent::Quarantine };
+        // The resync may have continued meanwhile, and the sequence notices any other failure.
+        drop(block_on(async {
             if peer.status().await?.is_resync_paused(name) {
-                // The resync may have continued meanwhile.
-                drop(peer.confirm_resync(name, consent).await);
-            } else if status.phase == Phase::Transient && status.problem.is_none() {
-                moved_at = Instant::now();
+                peer.confirm_resync(name, consent).await?;
             }
-            let limit = REACTION * 4;
-            ensure!(
-                moved_at.elapsed() < limit,
-                "the other node does not follow; {}",
-                trouble(&status)
-            );
-            progress("The other node is being resynchronised.".to_owned());
-            sleep(POLL * 3).await;
+            Ok(())
+        }));
+        progress("The other node is being resynchronised.".to_owned());
+        thread::sleep(POLL * 3);
+    }
+
+    fn end(&self, end: RestoreEnd, pair: PairView<'_>) -> Result<()> {
+        let (name, peer) = (&self.restore.module.name, &self.peer_name);
+        let why = |status| self.refusal.clone().unwrap_or_else(|| trouble(status));
+        match end {
+            RestoreEnd::Protected => step("Both nodes have the restored data.".to_owned()),
+            // The restore has taken effect, so it must not be repeated because of the other node.
+            RestoreEnd::Unprotected => step(format!(
+                "{name} is NOT PROTECTED, because {peer} does not follow ({}). Remove the cause, \
+                 and start the module on {peer}.",
+                pair.peer.map_or_else(|| "it is not responding".to_owned(), trouble)
+            )),
+            RestoreEnd::PeerCannotBeStopped => bail!("{peer} cannot be stopped: {}", why(pair.own)),
+            RestoreEnd::RunsElsewhere => bail!(
+                "{peer} is not responding, but the witness says that it runs {name}: repair the \
+                 network, or give the command there"
+            ),
+            RestoreEnd::DoesNotStop => bail!("{name} does not stop: {}", why(pair.own)),
+            RestoreEnd::StartedMeanwhile => bail!("the module was started again meanwhile"),
+            RestoreEnd::ApplicationFails => bail!(
+                "the data were restored, but the application does not start; {}",
+                trouble(pair.own)
+            ),
+            RestoreEnd::NoEffect => bail!(
+                "the restore has had NO EFFECT so far, because this node has not become primary \
+                 ({}). If {peer} has run {name} meanwhile, its data stay: repeat the restore when \
+                 both nodes are connected. Otherwise remove the cause, and start the module",
+                trouble(pair.own)
+            ),
         }
+        Ok(())
     }
 }

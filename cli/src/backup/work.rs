@@ -16,7 +16,7 @@ use havre_console::backup::{
     points::{POINT_TAG, PointListing, RAW_NAMES, RestorePoint},
     restic::{Restic, pattern_of},
 };
-use havre_core::{config::module::RfsConfig, status::ModuleStatus};
+use havre_core::{config::module::RfsConfig, restoration::RestoreStart, status::ModuleStatus};
 use havre_linux::{
     process::priority,
     storage::volume::backup::{
@@ -34,7 +34,10 @@ use havre_runtime::{
     volume::block::BlockSettings,
 };
 
-use super::{STALL_LIMIT, archive, freezing::freeze, locks::LiveLocks, restore, summaries};
+use super::{
+    STALL_LIMIT, archive, freezing::freeze, locks::LiveLocks, restore::ModuleRestore, summaries,
+    unpacking,
+};
 use crate::{DaemonTarget, FAILURE, ModuleArg, block_on, meant, with_client};
 
 /// How long a transfer may make no progress. restic itself retries for several minutes.
@@ -52,14 +55,9 @@ pub(super) struct LockedModule {
     lock: File,
 }
 
-/// Reports to the daemon, and fails if the daemon has gone.
-pub(super) fn deliver(report: &WorkerReport) -> Result<()> {
-    writeln!(io::stdout(), "{}", serde_json::to_string(report)?).context("the daemon has stopped")
-}
-
 /// Reports to the daemon. The job continues if the daemon has gone.
 pub(super) fn report(report: &WorkerReport) {
-    let _ = deliver(report);
+    let _ = serde_json::to_string(report).map(|line| writeln!(io::stdout(), "{line}"));
 }
 
 pub(super) fn step(text: String) {
@@ -77,7 +75,7 @@ pub(super) fn transfer<'a>(repository: &'a BackupRepository, state_dir: &Path) -
 /// Runs `havre backup work`.
 pub(super) fn perform(here: &DaemonTarget) -> Result<ExitCode> {
     priority::reset_after_fork()?;
-    let job: BackupJob = serde_json::from_reader(io::stdin())?;
+    let job: BackupJob = serde_json::from_str(&io::stdin().lines().next().context("no job")??)?;
     let Err(error) = perform_job(&here.state_dir, &job) else { return Ok(ExitCode::SUCCESS) };
     report(&WorkerReport::Failed(format!("{error:#}")));
     Ok(ExitCode::from(FAILURE))
@@ -103,19 +101,24 @@ fn perform_job(state_dir: &Path, job: &BackupJob) -> Result<()> {
                 removed.context("the point was stored, but old points cannot be removed")
             })
         }
-        BackupTask::Restore { point, saves_first } => {
-            let is_needed = point.is_some() || *saves_first;
+        BackupTask::Restore { point, .. } | BackupTask::Resume { point } => {
+            let saves_first = matches!(job.task, BackupTask::Restore { saves_first: true, .. });
+            let is_needed = point.is_some() || saves_first;
             let restic = is_needed.then(repository).transpose()?.map(|it| transfer(it, state_dir));
-            let restore = restore::ModuleRestore {
+            let restore = ModuleRestore {
                 module: &module()?,
                 restic: restic.as_ref(),
                 point: point.as_ref(),
-                saves_first: *saves_first,
+                saves_first,
+                skipped,
             };
-            restore.run(skipped)
+            match job.task {
+                BackupTask::Resume { .. } => restore.resume(),
+                _ => restore.run(RestoreStart::Requested),
+            }
         }
         BackupTask::Extract { point, path, into } => {
-            restore::extract(&transfer(repository()?, state_dir), point, path, into)
+            unpacking::extract(&transfer(repository()?, state_dir), point, path, into)
         }
     }
 }

@@ -27,7 +27,8 @@ use super::{
     page::CachedListing,
     plan,
     points::{BEFORE_RESTORE, RestorePoint},
-    repository, restart,
+    recovery::{self, RestoreNote},
+    repository,
 };
 use crate::{cluster_status::ClusterStatus, context::Console, exchange};
 
@@ -44,6 +45,8 @@ pub enum BackupTask {
     Proof,
     /// Replaces the module's data. Without a point, the node's frozen copy is restored.
     Restore { point: Option<RestorePoint>, saves_first: bool },
+    /// Continues a restore that was interrupted after it had begun to replace the files.
+    Resume { point: Option<RestorePoint> },
     /// Unpacks one file or folder of a point into a new folder.
     Extract { point: RestorePoint, path: PathBuf, into: PathBuf },
 }
@@ -55,7 +58,7 @@ pub struct BackupRequest {
     pub task: BackupTask,
 }
 
-/// What the child process reads from its standard input.
+/// The first line that the child process reads from its standard input.
 #[derive(Serialize, Deserialize)]
 pub struct BackupJob {
     pub module: String,
@@ -71,8 +74,8 @@ pub enum WorkerReport {
     Step(String),
     Progress(String),
     Stored(RestorePoint),
-    /// The nodes on which the module must be started if the job is interrupted from now on.
-    Stopped(Vec<String>),
+    /// The daemon answers with an empty line when it has stored the note.
+    Note(RestoreNote),
     Failed(String),
 }
 
@@ -195,7 +198,9 @@ pub(crate) async fn begin(
             .or_else(|| status.status(own, module).filter(|it| it.up_to_date).map(|_| own))
             .or_else(|| member_with(&status, module, &|it| it.up_to_date))
             .unwrap_or(own),
-        BackupTask::Restore { point: None, .. } | BackupTask::Extract { .. } => own,
+        BackupTask::Restore { point: None, .. }
+        | BackupTask::Resume { .. }
+        | BackupTask::Extract { .. } => own,
     };
     let client = console.client(node).on_behalf(&caller.0);
     // The exchanges give the other node a new repository, and this node the new job.
@@ -265,7 +270,9 @@ async fn supervise(
     let failure = run(&console, &job, activity.makes_point).await.err().map(|it| format!("{it:#}"));
     let what = match job.task {
         BackupTask::Point { .. } | BackupTask::Proof => "now",
-        BackupTask::Restore { .. } | BackupTask::Extract { .. } => "restore",
+        BackupTask::Restore { .. } | BackupTask::Resume { .. } | BackupTask::Extract { .. } => {
+            "restore"
+        }
     };
     let outcome = failure.as_deref().unwrap_or("done");
     console.note(&Caller(job.caller.clone()), &format!("backup {what} -m {module}"), outcome);
@@ -302,20 +309,18 @@ async fn run(console: &Console, job: &BackupJob, makes_point: bool) -> Result<()
     let mut child = command.spawn().context("cannot start the job")?;
     jobs(console).entry(job.module.clone()).or_default().process = child.id();
     let (mut input, output) = child.stdin.take().zip(child.stdout.take()).context("pipes")?;
-    input.write_all(&serde_json::to_vec(job)?).await?;
-    drop(input);
-    let (mut lines, mut failure, mut stopped) = (BufReader::new(output).lines(), None, Vec::new());
+    input.write_all((serde_json::to_string(job)? + "\n").as_bytes()).await?;
+    let (mut lines, mut failure) = (BufReader::new(output).lines(), None);
     while let Some(line) = lines.next_line().await? {
         match serde_json::from_str(&line)? {
             WorkerReport::Stored(point) if makes_point => {
                 store(console, &newest_key(&job.module), &point).await;
             }
             WorkerReport::Stored(_) => {}
-            WorkerReport::Stopped(nodes) => {
-                stopped = nodes;
-                if let Err(error) = restart::note(console, &job.module, &stopped).await {
-                    tracing::warn!(%error, "cannot store the state of a restore");
-                }
+            WorkerReport::Note(note) => {
+                recovery::store(console, &job.module, note).await?;
+                // The job may have been cancelled meanwhile.
+                drop(input.write_all(b"\n").await);
             }
             WorkerReport::Failed(why) => failure = Some(anyhow!(why)),
             WorkerReport::Step(step) => {
@@ -333,14 +338,9 @@ async fn run(console: &Console, job: &BackupJob, makes_point: bool) -> Result<()
     let status = child.wait().await?;
     match failure {
         None if status.success() => Ok(()),
-        None if !stopped.is_empty() => {
-            bail!("the restore was interrupted ({status}), and the module starts again unchanged")
+        None if matches!(job.task, BackupTask::Restore { .. } | BackupTask::Resume { .. }) => {
+            bail!("the restore was interrupted ({status}). {}", recovery::PROMISE)
         }
-        None if matches!(job.task, BackupTask::Restore { .. }) => bail!(
-            "the restore was interrupted ({status}), and the module may be stopped: repeat the \
-             restore, or run `havre -H \"*\" start -m {}` to continue without it",
-            job.module
-        ),
         None => bail!("the job was interrupted ({status})"),
         Some(failure) => Err(failure),
     }

@@ -9,7 +9,9 @@ use havre_runtime::{api::routes::Caller, events::time::now_ms};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{BackupRequest, BackupTask, jobs, points::RestorePoint, repository, restart, words};
+use super::{
+    BackupRequest, BackupTask, jobs, points::RestorePoint, recovery::Recoveries, repository, words,
+};
 use crate::{context::Console, words::Language};
 
 const PREFIX: &str = "backup/plan/";
@@ -152,10 +154,11 @@ pub(super) async fn set(
 
 pub(crate) async fn keep(console: Arc<Console>) {
     let (mut settings, begun) = (console.shared.changes(), tokio::time::Instant::now());
+    let mut recoveries = Recoveries::new();
     loop {
         tokio::time::sleep(PERIOD).await;
         let is_busy = jobs::end_interrupted(&console, begun.elapsed() > SETTLING).await;
-        let is_busy = restart::start_due(&console).await || is_busy;
+        let is_busy = recoveries.advance(&console).await || is_busy;
         let plans = all(&console);
         for (module, plan) in plans.iter().filter(|(it, plan)| is_due(&console, it, plan, &plans)) {
             let (caller, task) = (Caller("schedule".to_owned()), BackupTask::Point { name: None });

@@ -55,10 +55,21 @@ pub enum ModuleCommand {
     },
     /// In a farm, accept new clients again.
     Undrain,
+    /// Start as primary on the data that a restore has just written.
+    PrimRestored {
+        /// Whether to wait unless the restored data have replaced the latest copy. The command then
+        /// never discards what the peer has acknowledged in the meantime.
+        only_if_latest: bool,
+    },
 }
 
 impl ModuleCommand {
-    /// Every command, with every combination of its flags.
+    /// Returns whether the command asks for the primary role, whatever the state of the copies.
+    pub const fn is_prim(self) -> bool {
+        matches!(self, Self::Prim { .. } | Self::PrimRestored { .. })
+    }
+
+    /// Every command of an administrator, with every combination of its flags.
     pub const ALL: [Self; 16] = [
         Self::Start,
         Self::Prim { full_resync: false, force: false },

@@ -23,6 +23,16 @@ pub enum RequestedRole {
         force: bool,
     },
     Second,
+    /// The request of [`PrimRestored`](crate::effect::ModuleCommand::PrimRestored).
+    Restored {
+        only_if_latest: bool,
+    },
+}
+
+impl RequestedRole {
+    pub(super) const fn is_prim(self) -> bool {
+        matches!(self, Self::Prim { .. } | Self::Restored { .. })
+    }
 }
 
 /// Everything the decision depends on.
@@ -38,6 +48,8 @@ pub struct RoleFacts<'a> {
     pub signature: u64,
     /// The history of the local copy.
     pub lineage: &'a Lineage,
+    /// The history in the durable record. It still describes a copy that a restore has replaced.
+    pub recorded: &'a Lineage,
     /// Whether this node was the last to be primary.
     pub was_primary: bool,
     pub requested: RequestedRole,
@@ -97,6 +109,7 @@ pub fn decide(view: &RoleFacts<'_>) -> Decision {
     }
     match view.requested {
         RequestedRole::Prim { force } => return requested_primary(view, force),
+        RequestedRole::Restored { only_if_latest } => return restored(view, only_if_latest),
         // `second` was requested, but the peer is itself waiting for this node's copy. Ignore the
         // request, or both nodes would wait forever.
         RequestedRole::Second
@@ -226,6 +239,7 @@ fn without_peer(view: &RoleFacts<'_>) -> Decision {
     use Decision::{Promote, Wait};
     match view.requested {
         RequestedRole::Prim { force } => return requested_primary(view, force),
+        RequestedRole::Restored { only_if_latest } => return restored(view, only_if_latest),
         RequestedRole::Second => return Wait(WaitReason::PeerNotReady),
         RequestedRole::None => {}
     }
@@ -256,6 +270,22 @@ fn requested_primary(view: &RoleFacts<'_>, force: bool) -> Decision {
         return Decision::Wait(WaitReason::InconsistentCopy);
     }
     Decision::Promote(Origin::Forced)
+}
+
+/// Decides whether restored data may be served. Without the peer, the conditions are those under
+/// which the replaced copy could have been served, and the witness must agree too.
+fn restored(view: &RoleFacts<'_>, only_if_latest: bool) -> Decision {
+    let own = view.recorded;
+    let is_latest = match view.heard {
+        Some(summary) => {
+            matches!(compare(own, &summary.lineage), Relation::Same | Relation::LocalNewer)
+        }
+        None => usable(own) && (!own.peer_in_sync || view.policy == PolicyKind::Lease),
+    };
+    match is_latest || !only_if_latest {
+        true => Decision::Promote(Origin::Forced),
+        false => Decision::Wait(WaitReason::NotUpToDate),
+    }
 }
 
 /// Decides what to do when the peer runs the application or is about to run it.

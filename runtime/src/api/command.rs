@@ -8,6 +8,7 @@ pub const fn word_of(command: ModuleCommand) -> &'static str {
     match command {
         ModuleCommand::Start => "start",
         ModuleCommand::Prim { .. } => "prim",
+        ModuleCommand::PrimRestored { .. } => "primrestored",
         ModuleCommand::Second { .. } => "second",
         ModuleCommand::Stop => "stop",
         ModuleCommand::Shutdown => "shutdown",
@@ -25,6 +26,7 @@ pub const fn word_of(command: ModuleCommand) -> &'static str {
 pub const fn flags_of(command: ModuleCommand) -> (bool, bool) {
     match command {
         ModuleCommand::Prim { full_resync, force } => (full_resync, force),
+        ModuleCommand::PrimRestored { only_if_latest } => (false, !only_if_latest),
         ModuleCommand::Second { full_resync } => (full_resync, false),
         _ => (false, false),
     }
@@ -36,6 +38,7 @@ pub fn command_named(word: &str, full_resync: bool, force: bool) -> Option<Modul
     Some(match word {
         "start" => ModuleCommand::Start,
         "prim" => ModuleCommand::Prim { full_resync, force },
+        "primrestored" => ModuleCommand::PrimRestored { only_if_latest: !force },
         "second" => ModuleCommand::Second { full_resync },
         "stop" => ModuleCommand::Stop,
         "shutdown" => ModuleCommand::Shutdown,

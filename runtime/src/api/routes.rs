@@ -41,7 +41,7 @@ use axum::{
 };
 use havre_core::{
     config::module::RuleProtocol,
-    effect::{Answer, Command, ModuleCommand},
+    effect::{Answer, Command},
     event::EventLevel,
     filter::{explain::PacketQuestion, hash::PacketSource},
     ids::ModuleId,
@@ -342,9 +342,7 @@ async fn give_command(
         return Err(RefusedRequest::not_found(RefusalCode::UnknownCommand, text));
     };
     // The data path would refuse too, but only after this node had made the other copy outdated.
-    if matches!(module_command, ModuleCommand::Prim { .. })
-        && restoring::is_unfinished(&api.state_dir, name)
-    {
+    if module_command.is_prim() && restoring::is_unfinished(&api.state_dir, name) {
         return Err(RefusedRequest::new(StatusCode::CONFLICT, restoring::UNFINISHED_TEXT));
     }
     let command = match &query.by {

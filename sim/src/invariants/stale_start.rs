@@ -20,7 +20,7 @@ impl Invariant for NoStaleStart {
 
     fn observe(&mut self, fact: &Fact, cx: &mut InvariantContext<'_>) {
         match fact {
-            Fact::Commanded(host, ModuleCommand::Prim { .. }) => self.forced[host.index()] = true,
+            Fact::Commanded(host, command) if command.is_prim() => self.forced[host.index()] = true,
             Fact::Commanded(host, ModuleCommand::Stop | ModuleCommand::ForceStop) => {
                 self.forced[host.index()] = false;
             }

@@ -43,8 +43,16 @@ const CONSOLE_LAYERS: [&str; 12] = [
 
 /// The *parts* of core. A part may use the *vocabulary* modules, which are all modules that are
 /// neither parts nor [`ROOTS`]. A part may never use another part.
-const PARTS: [&str; 7] =
-    ["membership", "quorum", "replication", "farm", "checks", "verdict", "reconfiguration"];
+const PARTS: [&str; 8] = [
+    "membership",
+    "quorum",
+    "replication",
+    "farm",
+    "checks",
+    "verdict",
+    "reconfiguration",
+    "restoration",
+];
 /// The modules of core above the parts, lowest first.
 const ROOTS: [&str; 3] = ["module", "node", "driver"];
 

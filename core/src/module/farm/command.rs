@@ -18,9 +18,10 @@ impl FarmModule {
         match command {
             ModuleCommand::Start if self.settings.own.is_none() => Some(CommandRefusal::NotAMember),
             ModuleCommand::Start if !stopped => Some(CommandRefusal::Started(state, phase)),
-            ModuleCommand::Prim { .. } | ModuleCommand::Second { .. } | ModuleCommand::Swap => {
-                Some(CommandRefusal::NoPrimary)
-            }
+            ModuleCommand::Prim { .. }
+            | ModuleCommand::PrimRestored { .. }
+            | ModuleCommand::Second { .. }
+            | ModuleCommand::Swap => Some(CommandRefusal::NoPrimary),
             ModuleCommand::Stop | ModuleCommand::Shutdown | ModuleCommand::ForceStop if stopped => {
                 Some(CommandRefusal::StoppedAlready)
             }

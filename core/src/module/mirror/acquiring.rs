@@ -17,6 +17,7 @@ use crate::{
         runner::ModuleKind,
         sequence::{ProcedureStep, RunningProcedure},
     },
+    mutant::{self, Mutant},
     quorum::{self, QuorumRefusal, RecordedGeneration, policy::PolicyKind},
     status::{State, StateReason, WaitReason},
     time::Instant,
@@ -29,6 +30,15 @@ impl Mirror {
         self.runner.record_writer.durable().lineage.successor(self.settings.node, nonce, origin)
     }
 
+    /// Returns whether a promotion overrides the witness's record of which copies are up to date.
+    fn overrides_witness(&self, origin: Origin) -> bool {
+        // `decide` has compared the histories if the peer is responding.
+        let is_conditional = self.summary().is_none()
+            && self.search.requested == RequestedRole::Restored { only_if_latest: true }
+            && !mutant::active(Mutant::RestoreOverridesWitness);
+        origin == Origin::Forced && !is_conditional
+    }
+
     pub(super) fn acquire(
         &mut self,
         now: Instant,
@@ -38,7 +48,7 @@ impl Mirror {
         out: &mut Out<MirrorAction>,
     ) {
         let generation = self.new_generation(origin);
-        let forced = origin == Origin::Forced || !self.settings.procedure_options.replicated;
+        let forced = self.overrides_witness(origin) || !self.settings.procedure_options.replicated;
         let verb = if origin == Origin::Forced { ModuleAction::Prim } else { ModuleAction::Alone };
         if self.search.refused.is_none() {
             self.notify(EventKind::ActionCalled { action: verb, by: by.clone() }, out);
@@ -110,7 +120,7 @@ impl Mirror {
         let missed =
             |known: RecordedGeneration| known.shared && known.generation.number >= wanted.number;
         self.settings.procedure_options.replicated
-            && wanted.origin != Origin::Forced
+            && !self.overrides_witness(wanted.origin)
             && recorded.is_some_and(missed)
     }
 
@@ -127,19 +137,22 @@ impl Mirror {
         let record = self.runner.record_writer.durable();
         let unforced = (generation.origin != Origin::Forced).then(|| record.lineage.clone());
         self.promotion = PromotionStage::Opening { before: unforced };
-        let mut before = Vec::new();
+        let is_restore = matches!(self.search.requested, RequestedRole::Restored { .. });
         // The witness may have recorded a generation just before this node crashed. That generation
         // is then missing from the local history. Add it, and give the new generation a higher
-        // number.
-        if let Some(RecordedGeneration { generation: recorded, .. }) = recorded
-            && record.lineage.current != Some(recorded)
-            && !record.lineage.ancestors.contains(&recorded)
-            && generation.origin != Origin::Forced
-        {
-            before.push(RecordChange::Recorded(recorded));
-            generation.number = generation.number.max(recorded.number + 1);
+        // number. Restored data also succeed the peer's data, so that no split brain is reported.
+        let witnessed = recorded.filter(|_| is_restore || generation.origin != Origin::Forced);
+        let witnessed = witnessed.map(|it| it.generation);
+        let heard = self.peer.summary.as_ref().and_then(|summary| summary.lineage.current);
+        let heard = heard.filter(|it| is_restore && Some(*it) != witnessed);
+        let mut before = Vec::new();
+        for missing in heard.into_iter().chain(witnessed).filter(|it| !record.lineage.knows(*it)) {
+            before.push(RecordChange::Recorded(missing));
+            generation.number = generation.number.max(missing.number + 1);
         }
-        if self.holds_foreign_data() {
+        // A restore keeps the history, because an outdated peer must still be recognised if the
+        // promotion is interrupted.
+        if self.holds_foreign_data() && !is_restore {
             // The directories do not hold the recorded copy, so drop the recorded history. The
             // secondary will then quarantine its differing files, as it does after a split brain.
             before.push(RecordChange::Renounced);
@@ -166,7 +179,7 @@ impl Mirror {
         // take effect later, when that node fails. The exception is a new module whose witness did
         // not reply. That witness may not be set up yet, and a new module has no data to lose.
         let is_new = self.runner.record_writer.durable().lineage.current.is_none();
-        if matches!(self.search.requested, RequestedRole::Prim { .. })
+        if self.search.requested.is_prim()
             && (matches!(refusal, QuorumRefusal::Held(_))
                 || refusal == QuorumRefusal::NoAnswer && !is_new)
         {

@@ -37,12 +37,13 @@ impl Mirror {
         let (state, phase) = self.shown();
         let follows = matches!(self.mode, MirrorMode::Secondary { data: FollowingProgress::Ready });
         match command {
-            ModuleCommand::Prim { .. } if self.may_peer_hold_other_lease() => {
+            _ if command.is_prim() && self.may_peer_hold_other_lease() => {
                 Some(CommandRefusal::WitnessChanging(self.settings.peer_name.clone()))
             }
-            ModuleCommand::Start | ModuleCommand::Prim { .. } | ModuleCommand::Second { .. } => {
-                self.refusal_to_start(command, stopped)
-            }
+            ModuleCommand::Start
+            | ModuleCommand::Prim { .. }
+            | ModuleCommand::PrimRestored { .. }
+            | ModuleCommand::Second { .. } => self.refusal_to_start(command, stopped),
             ModuleCommand::Stop | ModuleCommand::Shutdown | ModuleCommand::ForceStop => {
                 stopped.then_some(CommandRefusal::StoppedAlready)
             }
@@ -64,7 +65,7 @@ impl Mirror {
         // If a stop is in progress, accept the command and run it afterwards. A secondary may also
         // have delayed its stop (see `leaving.rs`). `start` and `second` are then accepted, and
         // cancel the delayed stop.
-        let leaves = self.leaving.is_some() && !matches!(command, ModuleCommand::Prim { .. });
+        let leaves = self.leaving.is_some() && !command.is_prim();
         if self.is_stopping() || leaves {
             return None;
         }
@@ -85,7 +86,7 @@ impl Mirror {
             _ if started && !matches!(self.mode, MirrorMode::Waiting(_)) => {
                 Some(CommandRefusal::StopFirst(state, phase))
             }
-            ModuleCommand::Prim { .. } if self.peer_is_primary() => {
+            _ if command.is_prim() && self.peer_is_primary() => {
                 Some(CommandRefusal::PrimaryElsewhere(peer()))
             }
             ModuleCommand::Prim { force: false, .. } if copy == CopyState::Inconsistent => {
@@ -112,7 +113,7 @@ impl Mirror {
     /// Cancels a pending `prim` if the peer turns out to be primary. Otherwise the command would
     /// take effect later, when the peer reboots.
     pub(super) fn cancel_obsolete_prim(&mut self, out: &mut Out<MirrorAction>) {
-        if matches!(self.search.requested, RequestedRole::Prim { .. })
+        if self.search.requested.is_prim()
             && matches!(self.mode, MirrorMode::Starting | MirrorMode::Waiting(_))
             && self.peer_is_primary()
         {
@@ -194,9 +195,8 @@ impl Mirror {
             // The module was already started before the daemon restarted, so keep any pending
             // failback.
             ModuleCommand::Start if was_started && by == Actor::Administrator => {}
-            ModuleCommand::Start | ModuleCommand::Prim { .. } | ModuleCommand::Second { .. } => {
-                self.cancel_failback(&by);
-            }
+            ModuleCommand::Start | ModuleCommand::Second { .. } => self.cancel_failback(&by),
+            _ if command.is_prim() => self.cancel_failback(&by),
             ModuleCommand::StopStart if by == Actor::Administrator && !is_promoting => {
                 self.cancel_failback(&by);
             }
@@ -212,6 +212,10 @@ impl Mirror {
             ModuleCommand::Prim { full_resync, force } => {
                 self.full_resync = full_resync || force;
                 self.start(now, RequestedRole::Prim { force }, by, out);
+            }
+            ModuleCommand::PrimRestored { only_if_latest } => {
+                self.full_resync = true;
+                self.start(now, RequestedRole::Restored { only_if_latest }, by, out);
             }
             ModuleCommand::Second { full_resync } => {
                 self.full_resync = full_resync;
@@ -259,7 +263,7 @@ impl Mirror {
     ) {
         let action = match requested {
             RequestedRole::None => ModuleAction::Start,
-            RequestedRole::Prim { .. } => ModuleAction::Prim,
+            RequestedRole::Prim { .. } | RequestedRole::Restored { .. } => ModuleAction::Prim,
             RequestedRole::Second => ModuleAction::Second,
         };
         self.notify(EventKind::ActionCalled { action, by }, out);

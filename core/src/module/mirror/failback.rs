@@ -182,6 +182,7 @@ impl Mirror {
             (summary.state, summary.phase) == (State::Wait, Phase::NotReady)
                 && summary.lineage.current.is_some()
                 && own.copy == CopyState::Consistent
+                && !self.holds_foreign_data()
                 && match compare(own, &summary.lineage) {
                     Relation::Same => summary.lineage.copy != own.copy,
                     relation => relation == Relation::LocalNewer,

@@ -7,7 +7,7 @@ use super::{
 };
 use crate::{
     machine::Out,
-    module::decide::{Decision, RequestedRole},
+    module::decide::Decision,
     mutant::{self, Mutant},
     quorum::{QuorumInput, policy::PolicyKind},
     status::{StateReason, WaitReason},
@@ -62,7 +62,7 @@ impl Mirror {
     }
 
     fn must_not_promote(&self) -> bool {
-        self.is_held() && !matches!(self.search.requested, RequestedRole::Prim { .. })
+        self.is_held() && !self.search.requested.is_prim()
     }
 
     /// Replaces a decision that the restraint forbids.

@@ -32,6 +32,7 @@ impl Mirror {
             policy: self.settings.policy,
             signature: self.settings.signature,
             lineage: &lineage,
+            recorded: &record.lineage,
             was_primary: record.was_primary,
             requested: self.search.requested,
             discovering: !self.peer.alive && now < self.search.discovering_until,

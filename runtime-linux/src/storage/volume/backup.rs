@@ -15,7 +15,10 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use havre_core::config::module::{ReplicatedKind, RfsConfig};
+use havre_core::{
+    config::module::{ReplicatedKind, RfsConfig},
+    restoration::RestoreStart,
+};
 use havre_replication::{
     files::{
         directories::ReplicatedDirectories,
@@ -28,7 +31,10 @@ use havre_replication::{
     },
     fs::OpenFor,
 };
-use havre_runtime::{system::store::create_private_dir, volume::block::IMAGE_NAME};
+use havre_runtime::{
+    system::store::create_private_dir,
+    volume::{block::IMAGE_NAME, frozen::restoring},
+};
 use rustix::{
     fs::{CWD, StatVfsMountFlags},
     mount::{
@@ -94,12 +100,25 @@ impl BackedUpData<'_> {
         })
     }
 
-    /// Returns whether an interrupted restore has left a mixture of files.
+    /// Returns what a restore has left in the directories. One mixture makes all data a mixture.
+    fn mark(&self) -> io::Result<Option<RestoreMark>> {
+        let mut marks = Vec::new();
+        for directory in &self.directories {
+            marks.extend(restoring::mark_of(root_handle, directory)?.map(|(mark, _)| mark));
+        }
+        Ok(marks.into_iter().max_by_key(|mark| *mark == RestoreMark::Unfinished))
+    }
+
     pub fn is_mixture(&self) -> bool {
-        self.directories.iter().any(|directory| {
-            let mark = root_handle(directory).and_then(|root| RestoreMark::of(&*root));
-            matches!(mark, Ok(Some(RestoreMark::Unfinished)))
-        })
+        matches!(self.mark(), Ok(Some(RestoreMark::Unfinished)))
+    }
+
+    /// Returns where an interrupted restore continues, or `None` if it has left nothing.
+    pub fn resumption(&self) -> io::Result<Option<RestoreStart>> {
+        Ok(self.mark()?.map(|mark| match mark {
+            RestoreMark::Unfinished => RestoreStart::AtMixture,
+            RestoreMark::Finished => RestoreStart::AtRestoredData,
+        }))
     }
 
     /// Returns when the frozen copy was completed. Fails if there is no complete frozen copy.

@@ -254,6 +254,10 @@ impl VolumeThread {
             table.set_known(Some(known.encode()))?;
         }
         self.labels.begin(directories, foreign);
+        if foreign {
+            // If a crash leaves only a part of the new labels, the marks let a restore resume.
+            self.labels.settle();
+        }
         for ReplicatedConfig { dir, .. } in directories.iter().filter(|_| foreign) {
             let cleared = root_handle(dir).and_then(|root| RestoreMark::clear(&*root));
             cleared.map_err(|error| VolumeError::at(dir, error))?;

@@ -1,0 +1,279 @@
+//! Restores a simulated mirror, and interrupts the restore with faults. The nodes run their real
+//! state machines, and [`havre_core::restoration`] makes the decisions of the job and the recovery.
+//!
+//! Besides the usual invariants, three are checked:
+//!
+//! 1. When the faults have ended, the mirror becomes protected without an administrator.
+//! 2. Restored data never replace a write that was acknowledged after the present data were saved.
+//! 3. A restore reports success only if its data are served.
+
+mod job;
+
+use std::time::Duration;
+
+use havre_core::{
+    restoration::{
+        PairView, RestoreStart,
+        recovery::{RecoveryAction, RecoveryFacts, RestoreRecovery},
+    },
+    rng::Rng,
+    status::{ModuleStatus, Phase, State},
+    time::Instant,
+};
+
+use self::job::SimulatedJob;
+use crate::{
+    direct::DirectEngine,
+    expect::{Condition, Property},
+    fact::Fact,
+    net::{HostId, LinkProtocol},
+    oracle::ObservedCluster as _,
+    plan::{
+        ClusterSetup, DiskStep, Expectations, PlanAction, PlanStep, Policy, RunPlan, Selector, When,
+    },
+    report::{timeline, violation_line},
+    run::RunOptions,
+    scenario,
+    time::SimTime,
+    volume::INTENT_LOG,
+};
+
+const TURN: Duration = Duration::from_millis(100);
+/// The recovery looks at its notes once in this many turns.
+const RECOVERY_TURNS: u64 = 20;
+const HEALING_TURNS: u64 = 3_000;
+const NEVER: SimTime = SimTime::from_millis(3_600_000);
+
+#[derive(Debug, Clone, Copy, Default)]
+pub struct RestoreTally {
+    pub mixtures: u64,
+    pub resumed: u64,
+    pub restored: u64,
+}
+
+#[derive(Debug, Clone)]
+pub struct RestoreFinding {
+    pub text: String,
+    pub timeline: String,
+}
+
+/// What a node's console knows. The notes are durable, but the recovery is in memory.
+#[derive(Default)]
+struct SimulatedConsole {
+    must_start: bool,
+    /// Whether the restoring node has removed this node's note, but could not tell it yet.
+    is_removal_on_its_way: bool,
+    may_resume: bool,
+    /// The recovery, and the daemon process that it belongs to.
+    recovery: (u32, RestoreRecovery),
+}
+
+struct RestoreRun<'a> {
+    direct: DirectEngine<'a>,
+    rng: Rng,
+    tally: &'a mut RestoreTally,
+    /// The node that restores.
+    host: HostId,
+    consoles: [SimulatedConsole; 2],
+    job: Option<SimulatedJob>,
+    /// Where a restore would resume, according to the mark in the directory.
+    mark: Option<RestoreStart>,
+    /// When the latest data were saved. If this node lacked them, the peer quarantines its files.
+    saved_at: Option<SimTime>,
+    peer_acked_at: Option<SimTime>,
+    has_taken_effect: bool,
+    turns: u64,
+}
+
+/// Runs one seed, and adds to the tally.
+pub fn run(seed: u64, tally: &mut RestoreTally) -> Result<(), RestoreFinding> {
+    let mut rng = Rng::new(seed);
+    let policy = if rng.below(3) == 0 { Policy::None } else { Policy::Lease };
+    let mut setup = ClusterSetup { policy, ..ClusterSetup::default() };
+    setup.load.every = TURN * 3;
+    let mut steps = scenario::first_steps_for(&setup);
+    // This step never runs, but it gives the copies labels.
+    let action = PlanAction::Disk { who: Selector::Nodes, fault: DiskStep::Empty, span: None };
+    steps.push(PlanStep { when: When::At(NEVER), action, line: None });
+    let expect = Expectations { always: Property::ALL.into(), ..Expectations::default() };
+    let name = String::new();
+    let plan = RunPlan { name, setup, steps, expect, ends: NEVER, every_fault_must_hit: false };
+    let direct = DirectEngine::new(&plan, seed, RunOptions { record: true, ..Default::default() });
+    let mut run = RestoreRun {
+        direct,
+        rng,
+        tally,
+        host: HostId::A,
+        consoles: Default::default(),
+        job: None,
+        mark: None,
+        saved_at: None,
+        peer_acked_at: None,
+        has_taken_effect: false,
+        turns: 0,
+    };
+    run.play();
+    let report = run.direct.finish();
+    let Some(violation) = report.violations.first() else { return Ok(()) };
+    Err(RestoreFinding { text: violation_line(violation), timeline: timeline(&report, false) })
+}
+
+impl RestoreRun<'_> {
+    fn play(&mut self) {
+        self.direct.begin();
+        self.wait_until_protected();
+        self.begin_restore();
+        for _ in 0..self.rng.below(4) {
+            // Most faults strike a job, and the others strike the recovery.
+            let turns = if self.rng.below(3) == 0 { 300 } else { 30 };
+            (0..self.rng.below(turns)).for_each(|_| self.turn());
+            self.strike();
+        }
+        (0..self.rng.below(400)).for_each(|_| self.turn());
+        self.direct.end_faults();
+        self.wait_until_protected();
+        self.direct.client.on = false;
+        (0..RECOVERY_TURNS * 2).for_each(|_| self.turn());
+        self.direct.control.settled = true;
+    }
+
+    fn wait_until_protected(&mut self) {
+        for _ in 0..HEALING_TURNS {
+            self.turn();
+            let conditions = [Condition::PrimaryServes, Condition::InSync];
+            if self.job.is_none() && conditions.into_iter().all(|it| self.direct.holds(it)) {
+                return;
+            }
+        }
+        self.fail("the mirror does not become protected without an administrator");
+    }
+
+    /// Begins the restore on the primary, on a primary that is alone, or on the secondary.
+    fn begin_restore(&mut self) {
+        let primary = self.direct.primary().unwrap_or(HostId::A);
+        self.host = primary;
+        match self.rng.below(4) {
+            0 => {
+                self.direct.power_fails(primary.other());
+                (0..50).for_each(|_| self.turn());
+            }
+            1 => self.host = primary.other(),
+            _ => {}
+        }
+        self.begin_job(RestoreStart::Requested);
+    }
+
+    fn strike(&mut self) {
+        let has_witness = self.direct.plan.setup.policy == Policy::Lease;
+        let hosts = [self.host, self.host, self.host.other(), HostId::W];
+        let who = Selector::Host(hosts[self.rng.below(3 + u64::from(has_witness)) as usize]);
+        let span = Duration::from_millis(self.rng.below(20_000));
+        let back_after = (self.rng.below(3) > 0).then_some(span);
+        let action = match self.rng.below(7) {
+            0 | 1 => PlanAction::PowerCut { who, in_write: false, back_after },
+            2 => PlanAction::Crash { who, back_after },
+            // Without a witness, a partition causes a split brain.
+            3 if has_witness => PlanAction::Isolate(who),
+            4 if has_witness => {
+                PlanAction::Cut { from: who, to: Selector::Nodes, both: true, net: None }
+            }
+            5 => PlanAction::PowerOn(Selector::Nodes),
+            _ => {
+                self.log("the job is cancelled".to_owned());
+                return self.end_job();
+            }
+        };
+        let step = PlanStep { when: When::At(self.direct.now), action, line: None };
+        self.log(scenario::step_text(&step));
+        self.direct.act_now(&step.action);
+    }
+
+    fn log(&mut self, text: String) {
+        self.direct.timeline.push((self.direct.now, Fact::Step { index: 0, text }));
+    }
+
+    fn fail(&mut self, text: &str) {
+        self.direct.violated(Property::Expected, text.to_owned());
+    }
+
+    fn now(&self) -> Instant {
+        Instant::ZERO + self.direct.now.since(SimTime::ZERO)
+    }
+
+    /// Returns a node's status, as its API gives it to `from`.
+    fn status(&self, from: HostId, of: HostId) -> Option<ModuleStatus> {
+        let is_reachable = from == of || self.direct.net.connects(LinkProtocol::Tcp, from, of);
+        self.direct.module(of).filter(|_| is_reachable)
+    }
+
+    fn turn(&mut self) {
+        self.turns += 1;
+        self.direct.advance(self.direct.now + TURN);
+        let (host, peer) = (self.host, self.host.other());
+        let last_ack = self.direct.oracle().ledger().last_ack().filter(|(_, by)| *by == peer);
+        self.peer_acked_at = last_ack.map(|(at, _)| at).or(self.peer_acked_at);
+        self.notice_cleared_mark();
+        self.continue_job();
+        if self.status(host, host).and(self.status(host, peer)).is_some() {
+            let console = &mut self.consoles[peer.index()];
+            console.must_start &= !std::mem::take(&mut console.is_removal_on_its_way);
+        }
+        for host in HostId::DATA {
+            if self.turns % RECOVERY_TURNS == u64::from(host.0) * 7 {
+                self.recover(host);
+            }
+        }
+    }
+
+    /// A data path removes the mark when the copy's new label, and the note of it, are durable.
+    fn notice_cleared_mark(&mut self) {
+        let (load, disk) =
+            (&self.direct.plan.setup.load, &self.direct.machines[self.host.index()].disk);
+        let note = INTENT_LOG + load.blocks.div_ceil(load.region_blocks) + 1;
+        if disk.durable(load.blocks) != disk.durable(note) || self.mark.take().is_none() {
+            return;
+        }
+        if self.direct.module(self.host).is_some_and(|it| it.application) {
+            self.has_taken_effect = true;
+            self.tally.restored += 1;
+            if self.saved_at.zip(self.peer_acked_at).is_some_and(|(saved, acked)| acked > saved) {
+                self.fail("the restored data replace writes that the peer has acknowledged since");
+            }
+        }
+    }
+
+    fn recover(&mut self, host: HostId) {
+        let Some(own) = self.status(host, host) else { return };
+        let (peer, now) = (self.status(host, host.other()), self.now());
+        let is_job_running = self.status(host, self.host).map(|_| self.job.is_some());
+        let (run, console) =
+            (self.direct.machines[host.index()].run, &mut self.consoles[host.index()]);
+        if console.recovery.0 != run {
+            console.recovery = (run, RestoreRecovery::default());
+        }
+        let facts = RecoveryFacts {
+            pair: PairView { own: &own, peer: peer.as_ref() },
+            is_job_running,
+            must_start: console.must_start,
+            may_resume: console.may_resume,
+        };
+        let Some(action) = console.recovery.1.next(now, facts) else { return };
+        match (action, self.mark) {
+            (RecoveryAction::Give(command), _) => self.direct.command(host, command),
+            (RecoveryAction::ForgetRestart, _) => console.must_start = false,
+            (RecoveryAction::Resume, Some(start)) => {
+                self.tally.resumed += 1;
+                self.begin_job(start);
+            }
+            (RecoveryAction::Resume | RecoveryAction::ForgetResumption, _) => {
+                console.may_resume = false;
+            }
+        }
+        self.log(format!("recovery on {host}: {action:?}"));
+    }
+
+    fn serves(&self) -> bool {
+        let shows = |state| self.direct.shows(self.host, state, Some(Phase::Ready));
+        self.has_taken_effect && (shows(State::Alone) || shows(State::Prim))
+    }
+}

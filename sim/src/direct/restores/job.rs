@@ -1,0 +1,119 @@
+//! Carries out the actions of a restore on simulated machines.
+//!
+//! The restore point is an empty disk. Erasing the data erases the copy's label too, so the node
+//! treats them as foreign, as it does with a restore's mark. A mixture has a block that nobody wrote.
+
+use havre_core::{
+    effect::ModuleCommand,
+    restoration::{PairView, RestoreAction, RestoreSequence, RestoreSide, RestoreStart},
+    status::State,
+};
+
+use super::RestoreRun;
+use crate::net::HostId;
+
+pub(super) struct SimulatedJob {
+    sequence: RestoreSequence,
+    start: RestoreStart,
+    /// The daemon process that the job belongs to.
+    run: u32,
+    /// The long action that is running, and its remaining turns.
+    busy: Option<(RestoreAction, u64)>,
+}
+
+impl RestoreRun<'_> {
+    pub(super) fn begin_job(&mut self, start: RestoreStart) {
+        let (sequence, run) =
+            (RestoreSequence::new(self.now(), start), self.direct.machines[self.host.index()].run);
+        self.job = Some(SimulatedJob { sequence, start, run, busy: None });
+    }
+
+    pub(super) fn end_job(&mut self) {
+        let was_running = self.job.take().is_some();
+        self.tally.mixtures += u64::from(was_running && self.mark == Some(RestoreStart::AtMixture));
+    }
+
+    pub(super) fn continue_job(&mut self) {
+        let (host, now) = (self.host, self.now());
+        let (own, peer) = (self.status(host, host), self.status(host, host.other()));
+        let run = self.direct.machines[host.index()].run;
+        let Some((job, own)) = self.job.as_mut().filter(|job| job.run == run).zip(own) else {
+            return self.end_job();
+        };
+        match &mut job.busy {
+            Some((_, turns @ 1..)) => return *turns -= 1,
+            Some((RestoreAction::Replace, _)) => {
+                self.direct.machines[host.index()].disk.put_back(false);
+                self.mark = Some(RestoreStart::AtRestoredData);
+            }
+            _ => {}
+        }
+        let action = job.sequence.next(now, PairView { own: &own, peer: peer.as_ref() });
+        let is_long = matches!(action, RestoreAction::Prepare | RestoreAction::Replace);
+        // Some steps take long enough for a failover of the peer.
+        let turns = if self.rng.below(4) == 0 { 200 } else { 15 };
+        job.busy = is_long.then(|| (action, self.rng.below(turns)));
+        if !matches!(action, RestoreAction::Wait | RestoreAction::Resynchronise) {
+            self.log(format!("restore on {host}: {action:?}"));
+        }
+        if self.carry_out(action).is_none() {
+            self.end_job();
+        } else if action == RestoreAction::Give(RestoreSide::Own, ModuleCommand::Stop)
+            && self.rng.below(4) > 0
+        {
+            // Usually the peer gets its command before it can take over.
+            self.continue_job();
+        }
+    }
+
+    /// Returns the node on this side if the restoring node can reach it.
+    fn reach(&self, side: RestoreSide) -> Option<HostId> {
+        let host = if side == RestoreSide::Own { self.host } else { self.host.other() };
+        self.status(self.host, host).map(|_| host)
+    }
+
+    /// Returns `None` if the job ends.
+    fn carry_out(&mut self, action: RestoreAction) -> Option<()> {
+        let (own, now) = (self.host.index(), self.now());
+        match action {
+            RestoreAction::NoteRestart(side) => {
+                let console = &mut self.consoles[self.reach(side)?.index()];
+                (console.must_start, console.is_removal_on_its_way) = (true, false);
+            }
+            RestoreAction::ForgetRestart(RestoreSide::Own) => self.consoles[own].must_start = false,
+            RestoreAction::ForgetRestart(RestoreSide::Peer) => {
+                self.consoles[1 - own].is_removal_on_its_way = true;
+            }
+            RestoreAction::Give(side, command) => {
+                if let Some(host) = self.reach(side) {
+                    self.direct.command(host, command);
+                    if !self.direct.control.refused[host.index()] {
+                        self.job.as_mut()?.sequence.accepted(now);
+                    }
+                }
+            }
+            RestoreAction::Prepare if self.job.as_ref()?.start == RestoreStart::Requested => {
+                // A node cannot know what a peer has done that it has never stopped.
+                let is_latest = self.reach(RestoreSide::Peer).is_some()
+                    && self.status(self.host, self.host)?.up_to_date;
+                self.saved_at = is_latest.then_some(self.direct.now);
+            }
+            RestoreAction::Prepare => (self.mark == Some(RestoreStart::AtMixture)).then_some(())?,
+            RestoreAction::Replace => {
+                assert!(self.direct.shows(self.host, State::Stop, None), "the module is stopped");
+                self.consoles[own].may_resume = true;
+                self.mark = Some(RestoreStart::AtMixture);
+                let disk = &mut self.direct.machines[own].disk;
+                disk.put_back(false);
+                disk.rot(0, 0);
+            }
+            RestoreAction::Serves if !self.serves() => {
+                self.fail("the restore reports success, but its data are not served");
+            }
+            RestoreAction::Serves => self.consoles[own].may_resume = false,
+            RestoreAction::Wait | RestoreAction::Resynchronise => {}
+            RestoreAction::End(_) => return None,
+        }
+        Some(())
+    }
+}

@@ -1,0 +1,32 @@
+//! Tests that an interrupted restore loses nothing and leaves no application down, and that the
+//! simulator finds the bugs planted in restores.
+
+use havre_core::mutant::{self, Mutant};
+use havre_sim::direct::restores::{RestoreTally, run};
+
+#[test]
+fn after_an_interrupted_restore_the_mirror_recovers_by_itself() {
+    let mut tally = RestoreTally::default();
+    for seed in 1..=100 {
+        if let Err(finding) = run(seed, &mut tally) {
+            panic!("havre-sim restores --first {seed} --seeds 1: {}", finding.text);
+        }
+    }
+    assert!(tally.mixtures > 0 && tally.resumed > 0 && tally.restored > 0, "{tally:?}");
+}
+
+#[test]
+fn each_planted_bug_in_restores_is_found() {
+    let passes = |seed| run(seed, &mut RestoreTally::default()).is_ok();
+    for planted in Mutant::ALL.iter().filter(|it| it.name().starts_with("Restore")) {
+        // A seed counts only if it passes without the bug.
+        let found = (1..5_000).find(|seed| {
+            mutant::select(Some(*planted));
+            let fails = !passes(*seed);
+            mutant::select(None);
+            fails && passes(*seed)
+        });
+        println!("{}: {found:?}", planted.name());
+        assert!(found.is_some(), "{} is not found", planted.name());
+    }
+}
