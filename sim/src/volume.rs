@@ -47,6 +47,7 @@ pub use frame::VolumeFrame;
 use host::SimulatedHost;
 pub use image::INTENT_LOG;
 use image::{ImageReport, SimulatedImage};
+pub use opening::EDITION_BITS;
 pub use vocabulary::*;
 
 type Roles = DataPathRoles<BlockSource<SimulatedHost>, BlockTarget<SimulatedHost>, OpId>;

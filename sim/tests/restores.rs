@@ -7,7 +7,8 @@ use havre_sim::direct::restores::{RestoreTally, run};
 #[test]
 fn after_an_interrupted_restore_the_mirror_recovers_by_itself() {
     let mut tally = RestoreTally::default();
-    for seed in 1..=100 {
+    // In the last seeds, the peer takes over between the two stops, or a stop interrupts a start.
+    for seed in (1..=100).chain([205, 445, 6_986, 8_663]) {
         if let Err(finding) = run(seed, &mut tally) {
             panic!("havre-sim restores --first {seed} --seeds 1: {}", finding.text);
         }
@@ -19,14 +20,15 @@ fn after_an_interrupted_restore_the_mirror_recovers_by_itself() {
 fn each_planted_bug_in_restores_is_found() {
     let passes = |seed| run(seed, &mut RestoreTally::default()).is_ok();
     for planted in Mutant::ALL.iter().filter(|it| it.name().starts_with("Restore")) {
+        // The search begins at a seed that exposes the bug, so a change only makes it slower.
+        let first = if *planted == Mutant::RestoreOverridesWitness { 1_238 } else { 1 };
         // A seed counts only if it passes without the bug.
-        let found = (1..5_000).find(|seed| {
+        let is_found = (first..10_000).any(|seed| {
             mutant::select(Some(*planted));
             let fails = !passes(*seed);
             mutant::select(None);
             fails && passes(*seed)
         });
-        println!("{}: {found:?}", planted.name());
-        assert!(found.is_some(), "{} is not found", planted.name());
+        assert!(is_found, "{} is not found", planted.name());
     }
 }

@@ -35,7 +35,7 @@ use crate::{
     run::RunOptions,
     scenario,
     time::SimTime,
-    volume::INTENT_LOG,
+    volume::{EDITION_BITS, INTENT_LOG},
 };
 
 const TURN: Duration = Duration::from_millis(100);
@@ -230,7 +230,8 @@ impl RestoreRun<'_> {
         let (load, disk) =
             (&self.direct.plan.setup.load, &self.direct.machines[self.host.index()].disk);
         let note = INTENT_LOG + load.blocks.div_ceil(load.region_blocks) + 1;
-        if disk.durable(load.blocks) != disk.durable(note) || self.mark.take().is_none() {
+        let copy = |block| disk.durable(block).0[0] >> EDITION_BITS;
+        if copy(load.blocks) != copy(note) || self.mark.take().is_none() {
             return;
         }
         if self.direct.module(self.host).is_some_and(|it| it.application) {

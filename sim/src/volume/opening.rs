@@ -20,7 +20,7 @@ use super::{
 };
 use crate::disk::{Block, DiskError, DiskOp};
 
-const EDITION_BITS: u32 = 32;
+pub const EDITION_BITS: u32 = 32;
 
 /// The label of the copy, and this node's note of the label that it expects. Each holds the copy's
 /// ID and an edition (version) number. Each fits into one sector, so it is never torn. The value 0
