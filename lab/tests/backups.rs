@@ -409,6 +409,24 @@ fn the_other_node_continues_if_the_restoring_node_loses_power() {
 }
 
 #[test]
+#[ignore = "soak: waits until a disk counts as hung"]
+fn the_other_node_continues_if_a_restore_on_a_hung_disk_is_cancelled() {
+    need::disks();
+    let site = BackupSite::with_ledger(Disks::Two);
+    site.does(0, "backup now");
+    site.shell(0, ">later; sync .");
+    let mut restore = site.restore_until(0, "is stopped");
+    // A process that writes to a frozen file system cannot even be killed.
+    site.shell(0, "fsfreeze -f ..; sleep 5");
+    let started = site.tries(0, "backup cancel").and(site.tries(1, "waitstate ALONE --timeout 40"));
+    site.shell(0, "fsfreeze -u ..");
+    started.expect("the other node serves");
+    assert!(!restore.wait().expect("it ends").success());
+    assert_eq!(site.pair.wait_until_whole(LIMIT).ok(), Some(1));
+    site.shell(0, "[ -e later ]");
+}
+
+#[test]
 #[ignore = "soak: fills two disks"]
 fn a_frozen_copy_of_reflinks_never_makes_an_overwrite_fail() {
     need::disks();

@@ -25,9 +25,9 @@ fn each_planted_bug_in_restores_is_found() {
         // A seed counts only if it passes without the bug.
         let is_found = (first..10_000).any(|seed| {
             mutant::select(Some(*planted));
-            let fails = !passes(*seed);
+            let fails = !passes(seed);
             mutant::select(None);
-            fails && passes(*seed)
+            fails && passes(seed)
         });
         assert!(is_found, "{} is not found", planted.name());
     }

@@ -6,6 +6,7 @@ use std::{
     path::PathBuf,
     process::Stdio,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::{Duration, Instant},
 };
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
@@ -20,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader},
     process::Command,
+    time::timeout,
 };
 
 use super::{
@@ -35,6 +37,9 @@ use crate::{cluster_status::ClusterStatus, context::Console, exchange};
 const ACTIVITY: &str = "backup/activity/";
 /// A reason is cut to this many characters, because the shared settings have a limited size.
 const FAILURE_CHARACTERS_MAX: usize = 1_000;
+/// A restore that reports nothing for this long is ended, because the application is down. The job's
+/// own limits are 15 minutes.
+const RESTORE_SILENCE_MAX: Duration = Duration::from_mins(20);
 
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "snake_case")]
@@ -86,7 +91,7 @@ pub struct BackupJobStatus {
     pub steps: Vec<String>,
     pub progress: Option<String>,
     pub failure: Option<String>,
-    /// The child process, which leads its own process group.
+    /// The child process, which leads its own process group. It is forgotten when it is killed.
     #[serde(skip)]
     process: Option<u32>,
     #[serde(skip)]
@@ -311,7 +316,25 @@ async fn run(console: &Console, job: &BackupJob, makes_point: bool) -> Result<()
     let (mut input, output) = child.stdin.take().zip(child.stdout.take()).context("pipes")?;
     input.write_all((serde_json::to_string(job)? + "\n").as_bytes()).await?;
     let (mut lines, mut failure) = (BufReader::new(output).lines(), None);
-    while let Some(line) = lines.next_line().await? {
+    let is_restore = matches!(job.task, BackupTask::Restore { .. } | BackupTask::Resume { .. });
+    let interrupted = |why: &str| match is_restore {
+        true => anyhow!("the restore was interrupted, because {why}. {}", recovery::PROMISE),
+        false => anyhow!("the job was interrupted, because {why}"),
+    };
+    let mut heard_at = Instant::now();
+    loop {
+        // A process that waits for a hung disk does not end when it is killed.
+        let line = match timeout(Duration::from_secs(1), lines.next_line()).await {
+            Ok(line) => line?,
+            Err(_) if is_cancelled(console, &job.module) => None,
+            Err(_) if is_restore && heard_at.elapsed() > RESTORE_SILENCE_MAX => {
+                kill(console, &job.module)?;
+                return Err(interrupted("it has made no progress for 20 minutes; check the disks"));
+            }
+            Err(_) => continue,
+        };
+        let Some(line) = line else { break };
+        heard_at = Instant::now();
         match serde_json::from_str(&line)? {
             WorkerReport::Stored(point) if makes_point => {
                 store(console, &newest_key(&job.module), &point).await;
@@ -334,30 +357,41 @@ async fn run(console: &Console, job: &BackupJob, makes_point: bool) -> Result<()
             }
         }
     }
-    jobs(console).entry(job.module.clone()).or_default().process = None;
+    if jobs(console).entry(job.module.clone()).or_default().process.take().is_none() {
+        // The next job needs the module's lock.
+        drop(timeout(Duration::from_secs(1), child.wait()).await);
+        return Err(interrupted("it was cancelled"));
+    }
     let status = child.wait().await?;
     match failure {
         None if status.success() => Ok(()),
-        None if matches!(job.task, BackupTask::Restore { .. } | BackupTask::Resume { .. }) => {
-            bail!("the restore was interrupted ({status}). {}", recovery::PROMISE)
-        }
-        None => bail!("the job was interrupted ({status})"),
+        None => Err(interrupted(&format!("its process has ended ({status})"))),
         Some(failure) => Err(failure),
     }
 }
 
+fn is_cancelled(console: &Console, module: &str) -> bool {
+    status(console, module).is_none_or(|job| job.process.is_none())
+}
+
+/// Kills the job on this node, and returns its process if it had one.
+fn kill(console: &Console, module: &str) -> Result<Option<u32>> {
+    let process = jobs(console).get_mut(module).and_then(|job| job.process.take());
+    #[cfg(unix)]
+    if let Some(group) = process.and_then(|it| rustix::process::Pid::from_raw(it.cast_signed())) {
+        rustix::process::kill_process_group(group, rustix::process::Signal::KILL)?;
+    }
+    Ok(process)
+}
+
 /// Ends the job of a module, on whichever node it runs.
 pub(super) async fn cancel(console: &Console, caller: &Caller, module: &str) -> Result<()> {
-    let Some(process) = status(console, module).and_then(|it| it.process) else {
+    let Some(process) = kill(console, module)? else {
         let node = running_on(console, module).filter(|node| node != console.own_name());
         let node = node.with_context(|| format!("no backup or restore of {module} is running"))?;
         let client = console.client(&node).on_behalf(&caller.0);
         return Ok(client.post(&format!("{}/{module}/cancel", api::BACKUPS), &()).await?);
     };
-    #[cfg(unix)]
-    if let Some(group) = rustix::process::Pid::from_raw(process.cast_signed()) {
-        rustix::process::kill_process_group(group, rustix::process::Signal::KILL)?;
-    }
     console.note(
         caller,
         &format!("backup cancel -m {module}"),

@@ -1,7 +1,8 @@
 //! Carries out the actions of a restore on simulated machines.
 //!
 //! The restore point is an empty disk. Erasing the data erases the copy's label too, so the node
-//! treats them as foreign, as it does with a restore's mark. A mixture has a block that nobody wrote.
+//! treats them as foreign, as it does with a restore's mark. A mixture has a block that no client
+//! wrote.
 
 use havre_core::{
     effect::ModuleCommand,
