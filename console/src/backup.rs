@@ -34,7 +34,7 @@ pub use self::{
     repository::{BackupRepository, NewRepository, RepositoryTest},
 };
 pub(crate) use self::{
-    jobs::{BackupState, begin, is_busy},
+    jobs::{BackupState, begin, is_busy, restore_failure},
     page::{link, notice},
     plan::{keep, summaries, summary},
 };

@@ -87,6 +87,11 @@ impl ClusterStatus {
         answers.any(|answer| answer.snapshot.is_resync_paused(&module.name))
     }
 
+    pub(crate) fn is_being_restored(&self, module: &ModuleOverview) -> bool {
+        let mut answers = module.members.iter().filter_map(|node| self.node(node)?.current());
+        answers.any(|answer| answer.snapshot.restores.contains(&module.name))
+    }
+
     /// Returns whether no module needs any action, by Havre or by a person. If so, nothing is
     /// expected to change unless an event occurs.
     pub(crate) fn is_calm(&self) -> bool {

@@ -187,7 +187,7 @@ fn next_steps(visit: &Visit, cluster_status: &ClusterStatus, module: &ModuleOver
     html! {
         div.acts {
             @match &module.verdict.cause {
-                _ if must_choose => {}
+                _ if must_choose || cluster_status.is_being_restored(module) => {}
                 VerdictCause::AllStopped => (offer(ActionKind::StartAll, "").explained()),
                 VerdictCause::WitnessSilent { .. } => {
                     (link("/servers#back", words::get_witness(l)))

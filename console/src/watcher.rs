@@ -101,7 +101,7 @@ async fn follow_agent(
             reread.notify_one();
         }
         let mut snapshot = NodeSnapshot::of(now, status);
-        havre_runtime::volume::frozen::restoring::correct(console.state_dir(), &mut snapshot.node);
+        havre_runtime::volume::frozen::restoring::correct(console.state_dir(), &mut snapshot);
         let (snapshot, about) = (Arc::new(snapshot), about.clone());
         let answer = NodeAnswer { snapshot, about, confirmed, taken_ms, clock_offset_ms: Some(0) };
         report(Ok(answer)).await.ok()?;

@@ -49,6 +49,22 @@ pub struct Generation {
     pub origin: Origin,
 }
 
+/// The upper half of the nonce of a generation that a restore began. Another `Origin` could not be
+/// read by older nodes.
+const RESTORE_TAG: u32 = u32::from_be_bytes(*b"rstr");
+
+impl Generation {
+    pub(crate) const fn as_restore(self) -> Self {
+        Self { nonce: (RESTORE_TAG as u64) << 32 | self.nonce as u32 as u64, ..self }
+    }
+
+    /// Returns whether the generation began with the data of a restore point. Those data do not
+    /// continue the data of the generations before.
+    pub fn is_restore(self) -> bool {
+        self.origin == Origin::Forced && self.nonce >> 32 == u64::from(RESTORE_TAG)
+    }
+}
+
 impl fmt::Display for Generation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "g{}.{}.{:08x}", self.number, self.creator, self.nonce as u32)

@@ -86,6 +86,8 @@ pub enum RestoreEnd {
     StartedMeanwhile,
     /// The files were replaced, but this node has not become primary.
     NoEffect,
+    /// The restore is given up, because the peer has continued since the interruption.
+    Superseded,
     ApplicationFails,
 }
 
@@ -151,6 +153,13 @@ impl<'a> PairView<'a> {
         self.peer.map_or(heard, |peer| peer.lineage.current)
     }
 
+    /// Returns whether an administrator has made the peer primary on an outdated copy.
+    fn has_diverged(self) -> bool {
+        let relation = self.peer.map(|peer| compare(&self.own.lineage, &peer.lineage));
+        matches!(relation, Some(Relation::Diverged | Relation::Unrelated))
+            && self.peer.is_some_and(|peer| peer.up_to_date)
+    }
+
     fn is_idle(self) -> bool {
         is_stopped(self.own) && !runs_elsewhere(self.own)
     }
@@ -190,6 +199,13 @@ impl RestoreSequence {
             return action;
         }
         match self.stage {
+            // This node would otherwise protect its former data, which the restore has replaced.
+            RestoreStage::Beginning | RestoreStage::Replaced
+                if self.start != RestoreStart::Requested && pair.has_diverged() =>
+            {
+                self.due.push_back(RestoreAction::End(RestoreEnd::Superseded));
+                RestoreAction::Give(RestoreSide::Own, ModuleCommand::Second { full_resync: true })
+            }
             RestoreStage::Beginning => self.begin(now, pair),
             RestoreStage::Stopping => self.stop(now, pair),
             RestoreStage::Prepared if !pair.is_idle() || self.has_peer_continued(pair) => {

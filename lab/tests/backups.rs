@@ -229,6 +229,21 @@ fn the_lock_of_a_living_program_is_respected_and_does_not_stop_the_application()
 }
 
 #[test]
+#[ignore = "soak: needs enough data to keep restic busy"]
+fn a_cancelled_job_leaves_no_lock_in_the_repository() {
+    need::root();
+    let site = BackupSite::with_ledger(Disks::Directories);
+    site.shell(0, "truncate -s 20G large; sync large");
+    let mut point = site.spawn(0, &["backup", "now"]);
+    let locks = || fs::read_dir(site.path("repository/locks")).expect("a folder").count();
+    assert!(comes_true(|| locks() == 1));
+    std::thread::sleep(Duration::from_secs(1));
+    site.does(0, "backup cancel");
+    assert!(!point.wait().expect("it ends").success());
+    assert_eq!(locks(), 0);
+}
+
+#[test]
 #[ignore = "soak: waits for several intervals"]
 fn scheduled_points_follow_a_failover_and_a_lost_repository_is_reported() {
     need::root();
@@ -418,9 +433,11 @@ fn the_other_node_continues_if_a_restore_on_a_hung_disk_is_cancelled() {
     let mut restore = site.restore_until(0, "is stopped");
     // A process that writes to a frozen file system cannot even be killed.
     site.shell(0, "fsfreeze -f ..; sleep 5");
+    let advice = site.tries(1, "state");
     let started = site.tries(0, "backup cancel").and(site.tries(1, "waitstate ALONE --timeout 40"));
     site.shell(0, "fsfreeze -u ..");
     started.expect("the other node serves");
+    assert!(advice.as_ref().is_ok_and(|it| it.contains("Do not start it")), "{advice:?}");
     assert!(!restore.wait().expect("it ends").success());
     assert_eq!(site.pair.wait_until_whole(LIMIT).ok(), Some(1));
     site.shell(0, "[ -e later ]");

@@ -145,6 +145,12 @@ fn a_restore_point_of_a_busy_disk_holds_every_acknowledged_block() {
     let list = site.try_havre(1 - primary, "backup list --json").expect("a list");
     let points: Vec<serde_json::Value> = serde_json::from_str(&list).expect("JSON");
     assert!(points.iter().all(|point| point["bytes"] == points[1]["bytes"]), "{list}");
+
+    // Even a node that has missed the restore keeps its former disk.
+    site.cluster.revive(primary).expect("it boots");
+    site.reaches(primary, &[State::Second]);
+    let folder = site.cluster.lab().machine(primary).seen_from_outside(&site.data).expect("a path");
+    wait_for("the quarantine", || folder.join("diverged").exists());
 }
 
 /// Cuts the power in four patterns, in rotation:

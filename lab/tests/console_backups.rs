@@ -58,6 +58,9 @@ fn points_are_set_up_browsed_restored_proved_and_missed() {
     assert!(site.pair.cluster.havre(0, &["backup", "now"]).is_err());
     let alarms = || receivers.got(Transport::Smtp, "restore points are not being made");
     assert!(comes_true(|| alarms().len() == 1), "{:?}", alarms());
+    assert!(site.pair.cluster.havre(0, &["backup", "restore", "--frozen", "--yes"]).is_err());
+    let alarms = || receivers.got(Transport::Smtp, "The restore of demo has failed");
+    assert!(comes_true(|| alarms().len() == 1), "{:?}", alarms());
     let metrics = site.pair.cluster.ask(0, async |client| client.download("/metrics").await);
     let metrics = String::from_utf8_lossy(&metrics.expect("metrics")).into_owned();
     assert!(metrics.contains("havre_restore_points_failing{module=\"demo\"} 1"), "{metrics}");

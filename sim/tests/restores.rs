@@ -20,10 +20,8 @@ fn after_an_interrupted_restore_the_mirror_recovers_by_itself() {
 fn each_planted_bug_in_restores_is_found() {
     let passes = |seed| run(seed, &mut RestoreTally::default()).is_ok();
     for planted in Mutant::ALL.iter().filter(|it| it.name().starts_with("Restore")) {
-        // The search begins at a seed that exposes the bug, so a change only makes it slower.
-        let first = if *planted == Mutant::RestoreOverridesWitness { 1_238 } else { 1 };
         // A seed counts only if it passes without the bug.
-        let is_found = (first..10_000).any(|seed| {
+        let is_found = (1..10_000).any(|seed| {
             mutant::select(Some(*planted));
             let fails = !passes(seed);
             mutant::select(None);

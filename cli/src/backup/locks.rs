@@ -61,7 +61,8 @@ impl LiveLocks {
             ensure!(
                 !exclusive,
                 "repository {} is already locked by process {pid} on {hostname:?}, at {time:?}: \
-                 wait until that program has ended, or run `restic unlock` if it is dead",
+                 wait until that program has ended, or run `restic unlock --remove-all` if no \
+                 program is using the repository",
                 self.repository
             );
         }

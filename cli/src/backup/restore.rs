@@ -172,10 +172,12 @@ impl ModuleRestore<'_> {
 
     pub(super) fn resume(&self) -> Result<()> {
         let Some(start) = self.module.data(&[]).resumption()? else {
-            step("The interrupted restore has left nothing to complete.".to_owned());
-            return NoteKeeper::connect().store(RestoreNote::Resumption(None));
+            NoteKeeper::connect().store(RestoreNote::Resumption(None))?;
+            bail!(
+                "nothing is left to resume, because this node has been primary or secondary since"
+            );
         };
-        step("No node has the former data, so the interrupted restore is resumed.".to_owned());
+        step("The interrupted restore is resumed.".to_owned());
         if start == RestoreStart::AtRestoredData {
             restoring::forget_unfinished(&self.module.notes);
         }
@@ -290,7 +292,7 @@ impl RunningRestore<'_> {
         let repository = restic.map(|it| it.repository.name.clone());
         let request =
             BackupRequest { repository, task: BackupTask::Resume { point: point.cloned() } };
-        self.keeper.store(RestoreNote::Resumption(Some(request)))?;
+        self.keeper.store(RestoreNote::Resumption(Some(Box::new(request))))?;
         restoring::note_unfinished(&module.notes)?;
         self.has_changed_files = true;
         step("The files are being replaced.".to_owned());
@@ -349,6 +351,9 @@ impl RunningRestore<'_> {
             ),
             RestoreEnd::DoesNotStop => bail!("{name} does not stop: {}", why(pair.own)),
             RestoreEnd::StartedMeanwhile => bail!("the module was started again meanwhile"),
+            RestoreEnd::Superseded => bail!(
+                "the restore is given up, because {peer} has run {name} since the interruption"
+            ),
             RestoreEnd::ApplicationFails => bail!(
                 "the data were restored, but the application does not start; {}",
                 trouble(pair.own)

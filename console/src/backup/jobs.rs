@@ -16,11 +16,13 @@ use havre_runtime::{
     events::time::now_ms,
     packages::check_name,
 };
+#[cfg(unix)]
+use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader},
-    process::Command,
+    process::{Child, Command},
     time::timeout,
 };
 
@@ -35,10 +37,11 @@ use super::{
 use crate::{cluster_status::ClusterStatus, context::Console, exchange};
 
 const ACTIVITY: &str = "backup/activity/";
+const RESTORE_FAILURE: &str = "backup/restore-failure/";
 /// A reason is cut to this many characters, because the shared settings have a limited size.
 const FAILURE_CHARACTERS_MAX: usize = 1_000;
-/// A restore that reports nothing for this long is ended, because the application is down. The job's
-/// own limits are 15 minutes.
+/// A restore that reports nothing for this long is ended, because the application is down. The
+/// job's own limits are 15 minutes.
 const RESTORE_SILENCE_MAX: Duration = Duration::from_mins(20);
 
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
@@ -54,6 +57,12 @@ pub enum BackupTask {
     Resume { point: Option<RestorePoint> },
     /// Unpacks one file or folder of a point into a new folder.
     Extract { point: RestorePoint, path: PathBuf, into: PathBuf },
+}
+
+impl BackupTask {
+    const fn is_restore(&self) -> bool {
+        matches!(self, Self::Restore { .. } | Self::Resume { .. })
+    }
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
@@ -91,7 +100,7 @@ pub struct BackupJobStatus {
     pub steps: Vec<String>,
     pub progress: Option<String>,
     pub failure: Option<String>,
-    /// The child process, which leads its own process group. It is forgotten when it is killed.
+    /// The child process, which leads its own process group. Cancelling the job removes it.
     #[serde(skip)]
     process: Option<u32>,
     #[serde(skip)]
@@ -105,6 +114,16 @@ pub(super) struct BackupActivity {
     pub(super) began_ms: u64,
     pub(super) is_running: bool,
     makes_point: bool,
+    #[serde(default)]
+    is_restore: bool,
+}
+
+/// The failure of a module's last restore.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct RestoreFailure {
+    /// When the restore first failed. A failed resumption keeps this time.
+    pub(crate) time_ms: u64,
+    pub(crate) why: String,
 }
 
 #[derive(Default)]
@@ -123,6 +142,10 @@ pub(super) fn newest_key(module: &str) -> String {
 
 pub(super) fn failure_key(module: &str) -> String {
     format!("backup/failure/{module}")
+}
+
+pub(crate) fn restore_failure(console: &Console, module: &str) -> Option<RestoreFailure> {
+    console.shared.get(&format!("{RESTORE_FAILURE}{module}"))
 }
 
 pub(super) fn activity(console: &Console, module: &str) -> Option<BackupActivity> {
@@ -254,6 +277,7 @@ pub(super) async fn begin_here(
         node: console.own_name().to_owned(),
         began_ms: now_ms(),
         is_running: true,
+        is_restore: job.task.is_restore(),
         makes_point: matches!(job.task, BackupTask::Point { .. } | BackupTask::Proof)
             && job.repository.as_ref().is_some_and(is_planned),
     };
@@ -270,6 +294,13 @@ async fn supervise(
 ) {
     let module = &job.module;
     store(&console, &format!("{ACTIVITY}{module}"), &activity).await;
+    if let BackupTask::Restore { point, .. } = &job.task {
+        store(&console, &format!("{RESTORE_FAILURE}{module}"), &()).await;
+        let what =
+            point.as_ref().map_or("--frozen".into(), |it| format!("--point {}", it.short_id()));
+        let what = format!("backup restore -m {module} {what}");
+        console.note(&Caller(job.caller.clone()), &what, "begun");
+    }
     // The caller may have stopped waiting.
     let _ = recorded.send(());
     let failure = run(&console, &job, activity.makes_point).await.err().map(|it| format!("{it:#}"));
@@ -289,10 +320,15 @@ async fn supervise(
 }
 
 async fn end(console: &Console, module: &str, activity: BackupActivity, failure: Option<&str>) {
+    let cut = |why: &str| String::from_iter(why.chars().take(FAILURE_CHARACTERS_MAX));
+    let failure = failure.map(|why| format!("{}: {}", activity.node, cut(why)));
     let key = failure_key(module);
     if activity.makes_point && (failure.is_some() || console.shared.get::<String>(&key).is_some()) {
-        let cut = |why: &str| String::from_iter(why.chars().take(FAILURE_CHARACTERS_MAX));
-        store(console, &key, &failure.map(|why| format!("{}: {}", activity.node, cut(why)))).await;
+        store(console, &key, &failure).await;
+    } else if activity.is_restore {
+        let time_ms = restore_failure(console, module).map_or_else(now_ms, |it| it.time_ms);
+        let failure = failure.map(|why| RestoreFailure { time_ms, why });
+        store(console, &format!("{RESTORE_FAILURE}{module}"), &failure).await;
     }
     let ended = BackupActivity { is_running: false, ..activity };
     store(console, &format!("{ACTIVITY}{module}"), &ended).await;
@@ -316,19 +352,18 @@ async fn run(console: &Console, job: &BackupJob, makes_point: bool) -> Result<()
     let (mut input, output) = child.stdin.take().zip(child.stdout.take()).context("pipes")?;
     input.write_all((serde_json::to_string(job)? + "\n").as_bytes()).await?;
     let (mut lines, mut failure) = (BufReader::new(output).lines(), None);
-    let is_restore = matches!(job.task, BackupTask::Restore { .. } | BackupTask::Resume { .. });
+    let is_restore = job.task.is_restore();
     let interrupted = |why: &str| match is_restore {
         true => anyhow!("the restore was interrupted, because {why}. {}", recovery::PROMISE),
         false => anyhow!("the job was interrupted, because {why}"),
     };
     let mut heard_at = Instant::now();
     loop {
-        // A process that waits for a hung disk does not end when it is killed.
-        let line = match timeout(Duration::from_secs(1), lines.next_line()).await {
+        let line = match timeout(Duration::from_millis(100), lines.next_line()).await {
+            _ if is_cancelled(console, &job.module) => None,
             Ok(line) => line?,
-            Err(_) if is_cancelled(console, &job.module) => None,
             Err(_) if is_restore && heard_at.elapsed() > RESTORE_SILENCE_MAX => {
-                kill(console, &job.module)?;
+                kill(&mut child).await;
                 return Err(interrupted("it has made no progress for 20 minutes; check the disks"));
             }
             Err(_) => continue,
@@ -358,8 +393,7 @@ async fn run(console: &Console, job: &BackupJob, makes_point: bool) -> Result<()
         }
     }
     if jobs(console).entry(job.module.clone()).or_default().process.take().is_none() {
-        // The next job needs the module's lock.
-        drop(timeout(Duration::from_secs(1), child.wait()).await);
+        kill(&mut child).await;
         return Err(interrupted("it was cancelled"));
     }
     let status = child.wait().await?;
@@ -371,22 +405,27 @@ async fn run(console: &Console, job: &BackupJob, makes_point: bool) -> Result<()
 }
 
 fn is_cancelled(console: &Console, module: &str) -> bool {
-    status(console, module).is_none_or(|job| job.process.is_none())
+    jobs(console).get(module).is_none_or(|job| job.process.is_none())
 }
 
-/// Kills the job on this node, and returns its process if it had one.
-fn kill(console: &Console, module: &str) -> Result<Option<u32>> {
-    let process = jobs(console).get_mut(module).and_then(|job| job.process.take());
+/// Halts a job at once, and ends its processes soon after.
+async fn kill(child: &mut Child) {
     #[cfg(unix)]
-    if let Some(group) = process.and_then(|it| rustix::process::Pid::from_raw(it.cast_signed())) {
-        rustix::process::kill_process_group(group, rustix::process::Signal::KILL)?;
+    if let Some(worker) = child.id().and_then(|it| Pid::from_raw(it.cast_signed())) {
+        // restic removes its lock when it is interrupted, unless its output has been closed.
+        let _ = kill_process(worker, Signal::STOP);
+        let _ = kill_process_group(worker, Signal::INT);
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        let _ = kill_process_group(worker, Signal::KILL);
     }
-    Ok(process)
+    // The next job needs the module's lock, but a process that waits for a hung disk does not end.
+    drop(timeout(Duration::from_secs(1), child.wait()).await);
 }
 
 /// Ends the job of a module, on whichever node it runs.
 pub(super) async fn cancel(console: &Console, caller: &Caller, module: &str) -> Result<()> {
-    let Some(process) = kill(console, module)? else {
+    let process = jobs(console).get_mut(module).and_then(|job| job.process.take());
+    let Some(process) = process else {
         let node = running_on(console, module).filter(|node| node != console.own_name());
         let node = node.with_context(|| format!("no backup or restore of {module} is running"))?;
         let client = console.client(&node).on_behalf(&caller.0);
@@ -412,6 +451,10 @@ pub(super) async fn end_interrupted(console: &Console, knows_others: bool) -> bo
         };
         if is_lost {
             let why = "the job was interrupted, because the node or its daemon has stopped";
+            if activity.is_restore {
+                let what = format!("backup restore -m {module}");
+                console.note(&Caller(activity.node.clone()), &what, why);
+            }
             end(console, module, activity.clone(), Some(why)).await;
         }
     }

@@ -161,6 +161,11 @@ fn state(
             @for step in job.steps.iter().chain(&job.progress) { p.help lang="en" { (step) } }
             @if let Some(why) = &job.failure {
                 (note(Tone::Bad, html! { span lang="en" { (why) } }))
+            } @else if let Some(failure) = jobs::restore_failure(&visit.console, name) {
+                (note(Tone::Bad, html! {
+                    (words::restore_failed(l, name)) " " (moment(failure.time_ms)) " "
+                    span lang="en" { (failure.why) }
+                }))
             }
             @if job.running {
                 (fact(Tone::Off, words::is_running(l)))

@@ -25,8 +25,9 @@ const RESUME: &str = "backup/resume";
 const CALLER: &str = "interrupted restore";
 
 /// Tells the administrator what follows an interruption.
-pub const PROMISE: &str = "If the module was running, it starts again on the former data. If no \
-    node has them any more, Havre resumes the restore, unless you stop the module";
+pub const PROMISE: &str = "Unless the module already runs on the restored data, it starts again on \
+    the former data where it was running. If no node has those any more, Havre resumes the restore \
+    while the module is started";
 
 #[derive(Debug, Serialize, Deserialize)]
 pub enum RestoreNote {
@@ -34,7 +35,7 @@ pub enum RestoreNote {
     Restart(String),
     NoRestart(String),
     /// The job that resumes the restore on this node, if there is anything to resume.
-    Resumption(Option<BackupRequest>),
+    Resumption(Option<Box<BackupRequest>>),
 }
 
 pub(super) async fn store(console: &Console, module: &str, note: RestoreNote) -> Result<()> {
@@ -125,7 +126,10 @@ async fn advance(
     let facts = RecoveryFacts {
         pair: PairView { own: &own, peer: peer.as_ref() },
         is_job_running: job.ok().map(|job| job.is_some_and(|it| it.running)),
-        must_start: console.shared.get::<bool>(&restart).is_some(),
+        restart_note: console
+            .shared
+            .get::<bool>(&restart)
+            .map(|_| console.shared.version(&restart)),
         may_resume: request.is_some(),
     };
     match (recovery.next(now, facts), request) {

@@ -43,6 +43,10 @@ crate::words::words! {
         "{module} : les points de restauration sont de nouveau créés"
         "{module}: Wiederherstellungspunkte werden wieder erstellt"
         "{module}: vuelven a crearse puntos de restauración";
+    restore_failed(module)
+        "The restore of {module} has failed." "La restauration de {module} a échoué."
+        "Die Wiederherstellung von {module} ist fehlgeschlagen."
+        "La restauración de {module} ha fallado.";
     is_running()
         "A backup or a restore is running." "Une sauvegarde ou une restauration est en cours."
         "Eine Sicherung oder Wiederherstellung läuft." "Hay una copia o una restauración en curso.";

@@ -38,6 +38,9 @@ pub(crate) fn of(
     {
         cause = wait_words::starting(l, node);
     }
+    if verdict.serving.is_empty() && cluster_status.is_being_restored(module) {
+        (cause, remedy) = (cause_words::being_restored(l), cause_words::await_restore(l));
+    }
     // The witness was disabled on one node as a last resort. Do not advise copying that node's
     // settings to the other node, because that would disable the witness permanently.
     if let VerdictCause::Waits { reason: WaitReason::ConfigurationDiffers { .. }, .. } =

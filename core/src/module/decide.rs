@@ -85,7 +85,7 @@ pub enum Decision {
         /// If set, the resync saves the differing local files in a quarantine folder named after
         /// this value. After a split brain, the value is the generation that this node abandons.
         /// After a forced promotion of the peer, or in an initial sync, the value is the primary's
-        /// generation.
+        /// generation. After a restore, it is the generation that the restore began.
         quarantine_as: Option<Generation>,
     },
 }
@@ -272,19 +272,21 @@ fn requested_primary(view: &RoleFacts<'_>, force: bool) -> Decision {
     Decision::Promote(Origin::Forced)
 }
 
-/// Decides whether restored data may be served. Without the peer, the conditions are those under
-/// which the replaced copy could have been served, and the witness must agree too.
 fn restored(view: &RoleFacts<'_>, only_if_latest: bool) -> Decision {
-    let own = view.recorded;
-    let is_latest = match view.heard {
-        Some(summary) => {
-            matches!(compare(own, &summary.lineage), Relation::Same | Relation::LocalNewer)
-        }
-        None => usable(own) && (!own.peer_in_sync || view.policy == PolicyKind::Lease),
-    };
-    match is_latest || !only_if_latest {
+    let peer = view.heard.map(|summary| &summary.lineage);
+    match !only_if_latest || was_latest(view.recorded, peer, view.policy) {
         true => Decision::Promote(Origin::Forced),
         false => Decision::Wait(WaitReason::NotUpToDate),
+    }
+}
+
+/// Returns whether a restore has replaced the latest copy. Without the peer, the conditions are
+/// those under which the replaced copy could have been served, and the witness must agree too.
+fn was_latest(own: &Lineage, peer: Option<&Lineage>, policy: PolicyKind) -> bool {
+    match peer.map(|peer| compare(own, peer)) {
+        Some(Relation::Same | Relation::LocalNewer | Relation::BothBlank) => true,
+        Some(Relation::RemoteNewer | Relation::Diverged | Relation::Unrelated) => false,
+        None => usable(own) && (!own.peer_in_sync || policy == PolicyKind::Lease),
     }
 }
 
@@ -302,7 +304,8 @@ fn beside_primary(view: &RoleFacts<'_>, summary: &MirrorSummary) -> Decision {
         Relation::RemoteNewer => {
             let is_at_risk =
                 view.replicated && may_hold_unreplicated(view.lineage, &summary.lineage);
-            Follow { generation, quarantine_as: is_at_risk.then_some(generation) }
+            let restore = since(view.lineage, &summary.lineage).find(|it| it.is_restore());
+            Follow { generation, quarantine_as: restore.or(is_at_risk.then_some(generation)) }
         }
         Relation::Diverged | Relation::Unrelated => {
             Follow { generation, quarantine_as: view.lineage.current }
@@ -320,9 +323,13 @@ fn beside_primary(view: &RoleFacts<'_>, summary: &MirrorSummary) -> Decision {
 /// Returns whether an older copy may hold data that the primary never had. That is possible if the
 /// copy was never synchronised, or if an administrator has forced a primary since the last sync.
 fn may_hold_unreplicated(own: &Lineage, primary: &Lineage) -> bool {
-    let history = primary.current.iter().chain(&primary.ancestors);
-    let mut since = history.take_while(|generation| Some(**generation) != own.current);
-    own.current.is_none() || since.any(|generation| generation.origin == Origin::Forced)
+    own.current.is_none() || since(own, primary).any(|it| it.origin == Origin::Forced)
+}
+
+/// Returns the primary's generations that are newer than the own copy.
+fn since(own: &Lineage, primary: &Lineage) -> impl Iterator<Item = Generation> {
+    let history = primary.current.iter().chain(&primary.ancestors).copied();
+    history.take_while(|generation| Some(*generation) != own.current)
 }
 
 fn not_up_to_date(view: &RoleFacts<'_>) -> WaitReason {
@@ -385,6 +392,15 @@ mod tests {
             lineage.advance(lineage.successor(NodeId(0), 1, *origin));
         }
         lineage
+    }
+
+    #[test]
+    fn a_restore_is_resumed_on_fresh_servers_but_not_after_the_peer_has_continued() {
+        let (blank, own) = (Lineage::blank(), lineage(&[Origin::Forced]));
+        assert!(was_latest(&blank, Some(&blank), PolicyKind::Lease));
+        assert!(!was_latest(&blank, None, PolicyKind::Lease));
+        let continued = lineage(&[Origin::Forced, Origin::Failover]);
+        assert!(!was_latest(&own, Some(&continued), PolicyKind::Lease));
     }
 
     #[test]

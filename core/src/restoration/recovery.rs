@@ -25,8 +25,8 @@ pub struct RecoveryFacts<'a> {
     pub pair: PairView<'a>,
     /// Whether the job is running, or `None` if its node does not respond.
     pub is_job_running: Option<bool>,
-    /// Whether the restore has noted that the module must start on this node.
-    pub must_start: bool,
+    /// The version of the note that the module must start on this node, if there is one.
+    pub restart_note: Option<u64>,
     /// Whether the restore has noted that it replaces the files on this node.
     pub may_resume: bool,
 }
@@ -43,8 +43,8 @@ pub enum RecoveryAction {
 /// The recovery of one module on one node. It lives as long as the daemon has a note for it.
 #[derive(Debug, Clone, Default)]
 pub struct RestoreRecovery {
-    /// Whether the module was started. That is done once, because the start may fail.
-    has_started: bool,
+    /// The note for which the module was started. That is done once, because the start may fail.
+    started_for: Option<u64>,
     resumes_at: Option<Instant>,
     has_resumed: bool,
 }
@@ -54,22 +54,22 @@ impl RestoreRecovery {
     pub fn next(&mut self, now: Instant, facts: RecoveryFacts<'_>) -> Option<RecoveryAction> {
         let PairView { own, peer } = facts.pair;
         if facts.is_job_running.unwrap_or_else(|| facts.pair.hears_peer()) {
-            (self.has_started, self.resumes_at) = (false, None);
+            self.resumes_at = None;
             return None;
         }
         // The note stays until the start is durable, and the module may also still be stopping.
         if own.phase == Phase::Transient {
             return None;
         }
-        if facts.must_start {
+        if facts.restart_note.is_some() {
             let command = match own.state {
-                _ if self.has_started => None,
+                _ if self.started_for == facts.restart_note => None,
                 State::Stop => Some(ModuleCommand::Start),
                 // A waiting module may still carry out the restore's last command later.
                 State::Wait => Some(ModuleCommand::StopStart),
                 _ => None,
             };
-            self.has_started = command.is_some();
+            self.started_for = facts.restart_note;
             return Some(command.map_or(RecoveryAction::ForgetRestart, RecoveryAction::Give));
         }
         if !facts.may_resume {
@@ -79,7 +79,8 @@ impl RestoreRecovery {
             return Some(RecoveryAction::ForgetResumption);
         }
         let can_peer_serve = peer.is_some_and(|peer| {
-            is_primary(peer.state) || peer.up_to_date && peer.wait != Some(WaitReason::NotInSync)
+            let is_refused = peer.wait == Some(WaitReason::NotInSync) || facts.pair.has_diverged();
+            is_primary(peer.state) || peer.up_to_date && !is_refused
         });
         // A stopped module stays as it is, because an administrator wants that.
         if own.state == State::Stop || can_peer_serve || mutant::active(Mutant::RestoreNotResumed) {

@@ -34,6 +34,9 @@ pub struct NodeSnapshot {
     /// For each module that replicates, the bandwidth that it has used lately.
     #[serde(default)]
     pub bandwidth: BTreeMap<String, ModuleBandwidth>,
+    /// The modules whose data this node is restoring from a restore point.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub restores: Vec<String>,
 }
 
 impl NodeSnapshot {
@@ -54,8 +57,8 @@ impl NodeSnapshot {
             Some((module.name.clone(), text))
         };
         let waits = node.modules.iter().filter_map(words).collect();
-        let (filters, bandwidth) = Default::default();
-        Self { now, node, waits, filters, paused_resyncs: None, bandwidth }
+        let (filters, bandwidth, restores) = Default::default();
+        Self { now, node, waits, filters, paused_resyncs: None, bandwidth, restores }
     }
 
     /// Returns whether the resync of module `name` waits for a confirmation on this node.

@@ -242,8 +242,7 @@ impl From<AgentGone> for RefusedRequest {
 }
 
 async fn status(State(api): State<Arc<Api>>) -> Result<Json<NodeSnapshot>, RefusedRequest> {
-    let mut node = api.inbox.status().await?;
-    restoring::correct(&api.state_dir, &mut node);
+    let node = api.inbox.status().await?;
     let filters = filters(&api, &node).await;
     let names = node.modules.iter().map(|module| module.name.clone());
     let paused =
@@ -252,7 +251,9 @@ async fn status(State(api): State<Arc<Api>>) -> Result<Json<NodeSnapshot>, Refus
     let modules = node.modules.iter();
     let used = modules.filter_map(|it| Some((it.name.clone(), bandwidth::of(it.module)?)));
     let (bandwidth, now) = (used.collect(), (api.clock)());
-    Ok(Json(NodeSnapshot { filters, paused_resyncs, bandwidth, ..NodeSnapshot::of(now, node) }))
+    let mut snapshot = NodeSnapshot::of(now, node);
+    restoring::correct(&api.state_dir, &mut snapshot);
+    Ok(Json(NodeSnapshot { filters, paused_resyncs, bandwidth, ..snapshot }))
 }
 
 /// Reads the counters of the farms' packet filters. If a farm's counters cannot be read, logs a

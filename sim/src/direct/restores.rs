@@ -12,6 +12,7 @@ mod job;
 use std::time::Duration;
 
 use havre_core::{
+    effect::ModuleCommand,
     restoration::{
         PairView, RestoreStart,
         recovery::{RecoveryAction, RecoveryFacts, RestoreRecovery},
@@ -60,7 +61,7 @@ pub struct RestoreFinding {
 /// What a node's console knows. The notes are durable, but the recovery is in memory.
 #[derive(Default)]
 struct SimulatedConsole {
-    must_start: bool,
+    restart_note: Option<u64>,
     /// Whether the restoring node has removed this node's note, but could not tell it yet.
     is_removal_on_its_way: bool,
     may_resume: bool,
@@ -169,7 +170,8 @@ impl RestoreRun<'_> {
         let who = Selector::Host(hosts[self.rng.below(3 + u64::from(has_witness)) as usize]);
         let span = Duration::from_millis(self.rng.below(20_000));
         let back_after = (self.rng.below(3) > 0).then_some(span);
-        let action = match self.rng.below(7) {
+        let action = match self.rng.below(8) {
+            7 if has_witness && self.mark.is_some() => return self.force_peer(),
             0 | 1 => PlanAction::PowerCut { who, in_write: false, back_after },
             2 => PlanAction::Crash { who, back_after },
             // Without a witness, a partition causes a split brain.
@@ -186,6 +188,25 @@ impl RestoreRun<'_> {
         let step = PlanStep { when: When::At(self.direct.now), action, line: None };
         self.log(scenario::step_text(&step));
         self.direct.act_now(&step.action);
+    }
+
+    /// The restoring node loses power, and an administrator continues on the peer, whatever its
+    /// data. The peer may then lose power too.
+    fn force_peer(&mut self) {
+        let peer = self.host.other();
+        self.log(format!("an administrator continues on {peer}"));
+        self.direct.power_fails(self.host);
+        self.direct.power_returns(peer);
+        (0..50).for_each(|_| self.turn());
+        if !self.direct.machines[self.host.index()].powered {
+            self.saved_at = Some(self.direct.now);
+            self.direct.command(peer, ModuleCommand::Prim { full_resync: false, force: false });
+        }
+        (0..50).for_each(|_| self.turn());
+        if self.rng.below(3) > 0 {
+            self.direct.power_fails(peer);
+        }
+        self.direct.power_returns(self.host);
     }
 
     fn log(&mut self, text: String) {
@@ -216,7 +237,7 @@ impl RestoreRun<'_> {
         self.continue_job();
         if self.status(host, host).and(self.status(host, peer)).is_some() {
             let console = &mut self.consoles[peer.index()];
-            console.must_start &= !std::mem::take(&mut console.is_removal_on_its_way);
+            console.restart_note.take_if(|_| std::mem::take(&mut console.is_removal_on_its_way));
         }
         for host in HostId::DATA {
             if self.turns % RECOVERY_TURNS == u64::from(host.0) * 7 {
@@ -255,13 +276,13 @@ impl RestoreRun<'_> {
         let facts = RecoveryFacts {
             pair: PairView { own: &own, peer: peer.as_ref() },
             is_job_running,
-            must_start: console.must_start,
+            restart_note: console.restart_note,
             may_resume: console.may_resume,
         };
         let Some(action) = console.recovery.1.next(now, facts) else { return };
         match (action, self.mark) {
             (RecoveryAction::Give(command), _) => self.direct.command(host, command),
-            (RecoveryAction::ForgetRestart, _) => console.must_start = false,
+            (RecoveryAction::ForgetRestart, _) => console.restart_note = None,
             (RecoveryAction::Resume, Some(start)) => {
                 self.tally.resumed += 1;
                 self.begin_job(start);

@@ -82,6 +82,16 @@ words! {
     all_stopped()
         "It is stopped on every server." "Elle est arrêtée sur tous les serveurs."
         "Sie ist auf allen Servern gestoppt." "Está detenida en todos los servidores.";
+    being_restored()
+        "Its data are being restored from a restore point."
+        "Ses données sont en cours de restauration depuis un point de restauration."
+        "Ihre Daten werden aus einem Wiederherstellungspunkt wiederhergestellt."
+        "Sus datos se están restaurando desde un punto de restauración.";
+    await_restore()
+        "Do not start it. It starts by itself when the restore has ended."
+        "Ne la démarrez pas. Elle démarrera d’elle-même à la fin de la restauration."
+        "Starten Sie sie nicht. Sie startet von selbst, wenn die Wiederherstellung beendet ist."
+        "No la inicie. Se iniciará sola cuando termine la restauración.";
     start_all()
         "Start it on all servers." "Démarrez-la sur tous les serveurs."
         "Starten Sie sie auf allen Servern." "Iníciela en todos los servidores.";

@@ -47,7 +47,10 @@ impl Mirror {
         by: Actor,
         out: &mut Out<MirrorAction>,
     ) {
-        let generation = self.new_generation(origin);
+        let generation = match (self.new_generation(origin), self.search.requested) {
+            (generation, RequestedRole::Restored { .. }) => generation.as_restore(),
+            (generation, _) => generation,
+        };
         let forced = self.overrides_witness(origin) || !self.settings.procedure_options.replicated;
         let verb = if origin == Origin::Forced { ModuleAction::Prim } else { ModuleAction::Alone };
         if self.search.refused.is_none() {
@@ -137,7 +140,7 @@ impl Mirror {
         let record = self.runner.record_writer.durable();
         let unforced = (generation.origin != Origin::Forced).then(|| record.lineage.clone());
         self.promotion = PromotionStage::Opening { before: unforced };
-        let is_restore = matches!(self.search.requested, RequestedRole::Restored { .. });
+        let is_restore = generation.is_restore();
         // The witness may have recorded a generation just before this node crashed. That generation
         // is then missing from the local history. Add it, and give the new generation a higher
         // number. Restored data also succeed the peer's data, so that no split brain is reported.

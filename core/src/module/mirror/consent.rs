@@ -8,7 +8,7 @@ use super::{FollowingProgress, Mirror, MirrorAction, MirrorMode, MirrorRecordPur
 use crate::{
     generation::{CopyState, Relation, compare},
     machine::Out,
-    module::{record::RecordChange, runner::ModuleKind},
+    module::{decide::RequestedRole, record::RecordChange, runner::ModuleKind},
     mutant::{self, Mutant},
     quorum::{self, policy::PolicyKind},
     status::{StateReason, StorageTarget, WaitReason},
@@ -109,13 +109,15 @@ impl Mirror {
         let local = &self.lineage();
         let behind =
             local.copy == CopyState::Consistent && summary.lineage.copy != CopyState::Consistent;
+        let gives_up_copy =
+            self.holds_foreign_data() && self.search.requested == RequestedRole::Second;
         match compare(local, &summary.lineage) {
             Relation::Same if behind => ClaimDecision::RefusedLineage,
             Relation::Same | Relation::RemoteNewer => ClaimDecision::Granted,
             _ if !self.settings.procedure_options.replicated => ClaimDecision::Granted,
             // This node may have the only copy of some writes, although that copy is unavailable
             // now. Only an administrator may discard those writes.
-            _ if self.misses_its_data() => ClaimDecision::RefusedLineage,
+            _ if self.misses_its_data() && !gives_up_copy => ClaimDecision::RefusedLineage,
             // The local copy is not consistent, but the peer's copy is.
             _ if local.copy != CopyState::Consistent
                 && summary.lineage.copy == CopyState::Consistent =>

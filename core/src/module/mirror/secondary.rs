@@ -31,7 +31,8 @@ impl Mirror {
         quarantine_as: Option<Generation>,
         out: &mut Out<MirrorAction>,
     ) {
-        if quarantine_as.is_some_and(|given_up| given_up != generation) {
+        let own = self.runner.record_writer.durable().lineage.current;
+        if quarantine_as.is_some_and(|given_up| given_up != generation && Some(given_up) == own) {
             self.notify(EventKind::SplitBrain { stays: false }, out);
         }
         self.notify(

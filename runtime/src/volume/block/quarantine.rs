@@ -32,7 +32,7 @@ pub(super) struct ImageQuarantine {
     records: QuarantineRecords,
     module: String,
     name: String,
-    /// Whether this node gives up its own history after a split brain.
+    /// Whether this node gives up its own history, after a split brain or a restore.
     is_split: bool,
     /// Whether this is an initial sync, or the primary was forced. It is false if an earlier
     /// attempt has already quarantined the images for that reason.
@@ -54,7 +54,7 @@ impl ImageQuarantine {
             records,
             module: settings.name.clone(),
             name: quarantine_as.unwrap_or(generation).to_string(),
-            is_split: quarantine_as.is_some_and(|given_up| given_up != generation),
+            is_split: quarantine_as.is_some_and(|it| it != generation || it.is_restore()),
             is_forced: quarantine_as == Some(generation) && !is_resumed,
             is_damaged: known_results(&settings.notes).is_cut_short && !is_resumed,
         }

@@ -7,14 +7,12 @@ use std::{
     path::Path,
 };
 
-use havre_core::{
-    generation::CopyState,
-    status::{NodeStatus, State},
-};
+use havre_core::{generation::CopyState, status::State};
 use havre_replication::frozen::restore::RestoreMark;
 
 use super::FolderOpener;
 use crate::{
+    api::NodeSnapshot,
     system::store::{open_private, write_private},
     volume::block::BlockSettings,
 };
@@ -24,8 +22,9 @@ const LOCK: &str = "restore.lock";
 /// data disk. The module's record learns of a restore only at the next start.
 const NOTE: &str = "restore-unfinished";
 pub const UNFINISHED_TEXT: &str = "a restore on this node is unfinished, so its copy holds a \
-    mixture of old and restored files: repeat `havre backup restore`, or start the module on both \
-    nodes to continue with the other node's data";
+    mixture of old and restored files: start the module on both nodes. It then runs on the other \
+    node's data, or Havre resumes the restore if that node lacks them";
+const RUNNING_TEXT: &str = "a restore is running on this node: wait until it has ended";
 
 pub fn note_unfinished(notes: &Path) -> io::Result<()> {
     write_private(&notes.join(NOTE), &[])
@@ -41,12 +40,16 @@ pub fn is_unfinished(state_dir: &Path, module: &str) -> bool {
     BlockSettings::notes_of(state_dir, module).join(NOTE).exists()
 }
 
-/// Corrects the status of the stopped modules whose restore is unfinished.
-pub fn correct(state_dir: &Path, node: &mut NodeStatus) {
-    for module in node.modules.iter_mut().filter(|module| module.state == State::Stop) {
+/// Corrects the status of the stopped modules whose restore is running or unfinished.
+pub fn correct(state_dir: &Path, snapshot: &mut NodeSnapshot) {
+    for module in snapshot.node.modules.iter_mut().filter(|module| module.state == State::Stop) {
         if is_unfinished(state_dir, &module.name) {
             (module.up_to_date, module.lineage.copy) = (false, CopyState::Inconsistent);
             module.problem = Some(UNFINISHED_TEXT.to_owned());
+        }
+        if check_not_running(&BlockSettings::notes_of(state_dir, &module.name)).is_err() {
+            module.problem = Some(RUNNING_TEXT.to_owned());
+            snapshot.restores.push(module.name.clone());
         }
     }
 }
@@ -62,9 +65,7 @@ pub fn lock(notes: &Path) -> io::Result<File> {
 pub fn check_not_running(notes: &Path) -> io::Result<()> {
     let Ok(file) = File::open(notes.join(LOCK)) else { return Ok(()) };
     match file.try_lock_shared() {
-        Err(TryLockError::WouldBlock) => {
-            Err(io::Error::other("a restore is running on this node: wait until it has ended"))
-        }
+        Err(TryLockError::WouldBlock) => Err(io::Error::other(RUNNING_TEXT)),
         _ => file.unlock(),
     }
 }
@@ -75,21 +76,18 @@ pub fn mark_of(open: FolderOpener, directory: &Path) -> io::Result<Option<(Resto
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
         opened => RestoreMark::of(&*opened?)?,
     };
+    let what = |mark| match mark {
+        RestoreMark::Unfinished => "holds a mixture of old and restored files",
+        RestoreMark::Finished => "holds restored data",
+    };
     let place = directory.display();
-    Ok(mark.map(|mark| match mark {
-        RestoreMark::Unfinished => (
-            mark,
-            format!(
-                "the restore of {place} was interrupted, so it holds a mixture of old and restored \
-                 files: repeat `havre backup restore`, or make the other node primary"
-            ),
-        ),
-        RestoreMark::Finished => (
-            mark,
-            format!(
-                "{place} was restored from a restore point: run `havre prim --force` to use these \
-             data, or start the other node to discard them"
-            ),
-        ),
+    Ok(mark.map(|mark| {
+        let text = format!(
+            "{place} {}, because a restore was interrupted: start the other node. If that node \
+             lacks the former data, Havre resumes the restore, and `havre cmdlog` shows each \
+             attempt. You can also repeat `havre backup restore`",
+            what(mark)
+        );
+        (mark, text)
     }))
 }

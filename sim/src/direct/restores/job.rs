@@ -79,9 +79,11 @@ impl RestoreRun<'_> {
         match action {
             RestoreAction::NoteRestart(side) => {
                 let console = &mut self.consoles[self.reach(side)?.index()];
-                (console.must_start, console.is_removal_on_its_way) = (true, false);
+                (console.restart_note, console.is_removal_on_its_way) = (Some(self.turns), false);
             }
-            RestoreAction::ForgetRestart(RestoreSide::Own) => self.consoles[own].must_start = false,
+            RestoreAction::ForgetRestart(RestoreSide::Own) => {
+                self.consoles[own].restart_note = None
+            }
             RestoreAction::ForgetRestart(RestoreSide::Peer) => {
                 self.consoles[1 - own].is_removal_on_its_way = true;
             }
