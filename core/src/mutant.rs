@@ -193,6 +193,8 @@ mutants! {
     RestoreForgetsRestart,
     /// An interrupted restore is not resumed, although no node has the former data.
     RestoreNotResumed,
+    /// An interrupted restore is not given up, although the peer has continued on its own history.
+    RestoreNeverGivenUp,
 }
 
 #[cfg(feature = "mutants")]

@@ -158,6 +158,7 @@ impl<'a> PairView<'a> {
         let relation = self.peer.map(|peer| compare(&self.own.lineage, &peer.lineage));
         matches!(relation, Some(Relation::Diverged | Relation::Unrelated))
             && self.peer.is_some_and(|peer| peer.up_to_date)
+            && !mutant::active(Mutant::RestoreNeverGivenUp)
     }
 
     fn is_idle(self) -> bool {
