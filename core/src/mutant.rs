@@ -195,6 +195,8 @@ mutants! {
     RestoreNotResumed,
     /// An interrupted restore is not given up, although the peer has continued on its own history.
     RestoreNeverGivenUp,
+    /// A restore lets the peer discard its former data, although they differ from the saved data.
+    RestoreDiscardsUnsaved,
 }
 
 #[cfg(feature = "mutants")]

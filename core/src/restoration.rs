@@ -62,7 +62,10 @@ pub enum RestoreAction {
     Give(RestoreSide, ModuleCommand),
     Wait,
     /// Keep the module from starting on this node, save the present data and unpack the point.
-    Prepare,
+    Prepare {
+        /// Whether the peer has the same data, so that it may discard them once they are saved.
+        is_peer_equal: bool,
+    },
     /// Note durably how the restore can be resumed, and replace the files.
     Replace,
     /// Report that the application runs on the restored data.
@@ -88,6 +91,8 @@ pub enum RestoreEnd {
     NoEffect,
     /// The restore is given up, because the peer has continued since the interruption.
     Superseded,
+    /// The restore is not resumed now, because the module no longer waits.
+    Suspended,
     ApplicationFails,
 }
 
@@ -101,6 +106,15 @@ enum RestoreStage {
     Promoting,
     Serving,
     Resynchronising,
+}
+
+impl RestoreStage {
+    const fn first(start: RestoreStart) -> Self {
+        match start {
+            RestoreStart::AtRestoredData => Self::Replaced,
+            RestoreStart::Requested | RestoreStart::AtMixture => Self::Beginning,
+        }
+    }
 }
 
 #[derive(Debug, Clone)]
@@ -170,10 +184,7 @@ impl RestoreSequence {
     pub fn new(now: Instant, start: RestoreStart) -> Self {
         Self {
             start,
-            stage: match start {
-                RestoreStart::AtRestoredData => RestoreStage::Replaced,
-                RestoreStart::Requested | RestoreStart::AtMixture => RestoreStage::Beginning,
-            },
+            stage: RestoreStage::first(start),
             since: now,
             due: VecDeque::new(),
             to_stop: VecDeque::new(),
@@ -200,6 +211,7 @@ impl RestoreSequence {
             return action;
         }
         match self.stage {
+            _ if self.is_suspended(pair.own) => RestoreAction::End(RestoreEnd::Suspended),
             // This node would otherwise protect its former data, which the restore has replaced.
             RestoreStage::Beginning | RestoreStage::Replaced
                 if self.start != RestoreStart::Requested && pair.has_diverged() =>
@@ -246,6 +258,13 @@ impl RestoreSequence {
         (self.stage, self.since) = (stage, now);
     }
 
+    /// Returns whether an administrator has stopped the module since its restore was resumed.
+    fn is_suspended(&self, own: &ModuleStatus) -> bool {
+        let has_just_begun = self.stage == RestoreStage::first(self.start);
+        let waits = (own.state, own.phase) == (State::Wait, Phase::NotReady);
+        self.start != RestoreStart::Requested && has_just_begun && !waits
+    }
+
     /// Returns whether the peer has run the application since the present data were saved.
     fn has_peer_continued(&self, pair: PairView<'_>) -> bool {
         self.has_peer && pair.peer_generation() != self.peer_generation
@@ -264,11 +283,12 @@ impl RestoreSequence {
             peer => self.has_peer = is_requested && peer.is_some(),
         }
         self.was_latest = is_requested && pair.own.up_to_date;
-        // The primary stops first, so that the secondary receives its last writes.
+        // The secondary gets `stop` first, so that it cannot take over. It delays its stop until it
+        // has the primary's last writes (`module/mirror/leaving.rs`).
         let mut sides = vec![RestoreSide::Own];
         sides.extend(self.has_peer.then_some(RestoreSide::Peer));
         sides.retain(|side| pair.of(*side).is_some_and(|status| !is_stopped(status)));
-        sides.sort_by_key(|side| !pair.of(*side).is_some_and(|status| is_primary(status.state)));
+        sides.sort_by_key(|side| pair.of(*side).is_some_and(|status| is_primary(status.state)));
         self.due.extend(sides.iter().copied().map(RestoreAction::NoteRestart));
         self.to_stop.extend(sides);
         self.enter(now, RestoreStage::Stopping);
@@ -294,7 +314,7 @@ impl RestoreSequence {
         if !pair.is_idle() || self.has_peer && !pair.peer.is_some_and(is_stopped) {
             return RestoreAction::Wait;
         }
-        // The peer may have taken over before it got its own `stop`.
+        // The peer may have continued alone before it got its own `stop`.
         let is_overtaken = pair
             .peer
             .is_some_and(|peer| compare(&pair.own.lineage, &peer.lineage) == Relation::RemoteNewer);
@@ -305,18 +325,25 @@ impl RestoreSequence {
         let has_witness = pair.own.safeguards.iter().any(|it| it.arbiter == Arbiter::Witness);
         self.peer_generation = pair.peer_generation();
         self.only_if_latest |= self.has_peer && has_witness && pair.own.up_to_date;
+        // Even an outdated peer may have the only copy of data that an earlier restore has undone.
+        let is_equal = |peer: &ModuleStatus| {
+            peer.up_to_date && compare(&pair.own.lineage, &peer.lineage) == Relation::Same
+                || mutant::active(Mutant::RestoreDiscardsUnsaved)
+        };
+        let is_peer_equal = self.has_peer && pair.own.up_to_date && pair.peer.is_some_and(is_equal);
         self.enter(now, RestoreStage::Prepared);
-        RestoreAction::Prepare
+        RestoreAction::Prepare { is_peer_equal }
     }
 
     fn promote(&mut self, now: Instant, own: &ModuleStatus) -> RestoreAction {
+        // With `onstartfailure="ignore"`, a node is Ready although its start script has failed.
+        if own.failed_script.is_some() || now.since(self.since) > STEP_LIMIT {
+            return RestoreAction::End(RestoreEnd::ApplicationFails);
+        }
         if is_primary(own.state) && own.phase == Phase::Ready {
             self.enter(now, RestoreStage::Serving);
             self.due.push_back(RestoreAction::ForgetRestart(RestoreSide::Own));
             return RestoreAction::Serves;
-        }
-        if own.failed_script.is_some() || now.since(self.since) > STEP_LIMIT {
-            return RestoreAction::End(RestoreEnd::ApplicationFails);
         }
         // The node cancels the command if the other node is primary, or may be.
         let is_stuck = is_stopped(own)

@@ -151,6 +151,13 @@ fn a_restore_point_of_a_busy_disk_holds_every_acknowledged_block() {
     site.reaches(primary, &[State::Second]);
     let folder = site.cluster.lab().machine(primary).seen_from_outside(&site.data).expect("a path");
     wait_for("the quarantine", || folder.join("diverged").exists());
+
+    // Without its image, the node would have nothing to serve, but would outdate the other node.
+    site.havre(primary, "-H * stop");
+    (0..2).for_each(|node| site.reaches(node, &[State::Stop]));
+    fs::remove_file(folder.join("disk.img")).expect("an image");
+    let forced = site.try_havre(primary, "prim --force");
+    assert!(forced.is_err_and(|it| format!("{it:#}").contains("move the image back")));
 }
 
 /// Cuts the power in four patterns, in rotation:

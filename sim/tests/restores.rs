@@ -7,8 +7,7 @@ use havre_sim::direct::restores::{RestoreTally, run};
 #[test]
 fn after_an_interrupted_restore_the_mirror_recovers_by_itself() {
     let mut tally = RestoreTally::default();
-    // In the last seeds, the peer takes over between the two stops, or a stop interrupts a start.
-    for seed in (1..=100).chain([205, 445, 6_986, 8_663]) {
+    for seed in 1..=200 {
         if let Err(finding) = run(seed, &mut tally) {
             panic!("havre-sim restores --first {seed} --seeds 1: {}", finding.text);
         }
@@ -21,7 +20,7 @@ fn each_planted_bug_in_restores_is_found() {
     let passes = |seed| run(seed, &mut RestoreTally::default()).is_ok();
     for planted in Mutant::ALL.iter().filter(|it| it.name().starts_with("Restore")) {
         // A seed counts only if it passes without the bug.
-        let is_found = (1..10_000).any(|seed| {
+        let is_found = (1..3_000).any(|seed| {
             mutant::select(Some(*planted));
             let fails = !passes(seed);
             mutant::select(None);

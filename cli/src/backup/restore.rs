@@ -63,15 +63,16 @@ struct RunningRestore<'a> {
     peer_name: String,
     /// Keeps the module from starting on this node, from the saving to the end of the replacement.
     lock: Option<File>,
-    /// Whether the latest data were saved as a point.
-    is_saved: bool,
+    /// Whether a point holds the other node's former data.
+    is_peer_saved: bool,
     has_changed_files: bool,
     /// Why the last command was refused, or why the other node did not respond.
     refusal: Option<String>,
 }
 
 fn trouble(status: &ModuleStatus) -> String {
-    let why = status.failed_script.clone().or(status.problem.clone());
+    let why = status.failed_script.as_ref().map(|script| format!("{script} has failed"));
+    let why = why.or(status.problem.clone());
     let why = why.or(status.wait.as_ref().map(|wait| match wait {
         WaitReason::LeaseHeld(_) => "the witness says that the other node is primary".to_owned(),
         wait => wait.to_string(),
@@ -139,7 +140,7 @@ impl ModuleRestore<'_> {
         Ok(data)
     }
 
-    /// Saves the present data and unpacks the point. Returns whether the latest data were saved.
+    /// Saves the present data and unpacks the point. Returns whether the data were saved.
     fn prepare(&self, data: &BackedUpData<'_>, status: &ModuleStatus) -> Result<bool> {
         let module = self.module;
         if self.point.is_none() {
@@ -167,7 +168,7 @@ impl ModuleRestore<'_> {
                 .iter()
                 .try_for_each(|it| unpack(restic, point, it, &staging_of(it)))?;
         }
-        Ok(saver.is_some() && status.up_to_date)
+        Ok(saver.is_some())
     }
 
     pub(super) fn resume(&self) -> Result<()> {
@@ -196,7 +197,7 @@ impl ModuleRestore<'_> {
             keeper,
             peer_name: String::new(),
             lock: None,
-            is_saved: false,
+            is_peer_saved: false,
             has_changed_files: start != RestoreStart::Requested,
             refusal: None,
         };
@@ -265,7 +266,7 @@ impl RunningRestore<'_> {
             RestoreAction::ForgetRestart(side) => {
                 self.keeper.store(RestoreNote::NoRestart(node(side)))?;
             }
-            RestoreAction::Prepare => {
+            RestoreAction::Prepare { is_peer_equal } => {
                 if pair.peer.is_none() {
                     step(format!("{} is not responding, so it is left out.", self.peer_name));
                 }
@@ -273,8 +274,7 @@ impl RunningRestore<'_> {
                 step(format!("{name} is stopped."));
                 let is_needed = self.start == RestoreStart::Requested || self.data.is_mixture();
                 ensure!(is_needed, "the other node has begun to replace the mixture");
-                // A node that is not responding may have later data.
-                self.is_saved = self.restore.prepare(&self.data, pair.own)? && pair.peer.is_some();
+                self.is_peer_saved = self.restore.prepare(&self.data, pair.own)? && is_peer_equal;
             }
             RestoreAction::Replace => self.replace()?,
             RestoreAction::Serves => {
@@ -317,17 +317,18 @@ impl RunningRestore<'_> {
         drop(self.lock.take().map(|lock| (self.data.remove_staging(), lock)));
     }
 
+    /// If the other node's former data are saved, they need not also fit into its quarantine.
     fn let_resync_continue(&self) {
         let (peer, name) = (self.client(RestoreSide::Peer), &self.restore.module.name);
-        // The saved point holds the former data, so they need not also fit into the quarantine.
-        let consent =
-            if self.is_saved { QuarantineConsent::Discard } else { QuarantineConsent::Quarantine };
         // The resync may have continued meanwhile, and the sequence notices any other failure.
         drop(block_on(async {
-            if peer.status().await?.is_resync_paused(name) {
-                peer.confirm_resync(name, consent).await?;
-            }
-            Ok(())
+            let Some(question) = peer.quarantine(name).await?.question else { return Ok(()) };
+            let consent = match question.lacks_room() {
+                false => QuarantineConsent::Quarantine,
+                true if self.is_peer_saved => QuarantineConsent::Discard,
+                true => return Ok(()),
+            };
+            Ok(peer.confirm_resync(name, consent).await?)
         }));
         progress("The other node is being resynchronised.".to_owned());
         thread::sleep(POLL * 3);
@@ -341,7 +342,7 @@ impl RunningRestore<'_> {
             // The restore has taken effect, so it must not be repeated because of the other node.
             RestoreEnd::Unprotected => step(format!(
                 "{name} is NOT PROTECTED, because {peer} does not follow ({}). Remove the cause, \
-                 and start the module on {peer}.",
+                 and make sure that the module is started on {peer}.",
                 pair.peer.map_or_else(|| "it is not responding".to_owned(), trouble)
             )),
             RestoreEnd::PeerCannotBeStopped => bail!("{peer} cannot be stopped: {}", why(pair.own)),
@@ -354,8 +355,12 @@ impl RunningRestore<'_> {
             RestoreEnd::Superseded => bail!(
                 "the restore is given up, because {peer} has run {name} since the interruption"
             ),
+            RestoreEnd::Suspended => {
+                bail!("the restore is not resumed now, because {name} was stopped or has started")
+            }
             RestoreEnd::ApplicationFails => bail!(
-                "the data were restored, but the application does not start; {}",
+                "the data were restored, but the application does not start ({}): read `havre log \
+                 -m {name}`, and repair the cause or restore another point",
                 trouble(pair.own)
             ),
             RestoreEnd::NoEffect => bail!(

@@ -71,7 +71,7 @@ pub struct StageQuery {
 
 /// Runs `work` on a blocking thread, because file access on the calling thread would stall all
 /// other API requests.
-async fn with_modules<T, W>(state_dir: PathBuf, work: W) -> Result<T, RefusedRequest>
+pub(super) async fn with_modules<T, W>(state_dir: PathBuf, work: W) -> Result<T, RefusedRequest>
 where
     T: Send + 'static,
     W: FnOnce(&ModuleFolders, &ClusterMembership) -> Result<T, ModuleError> + Send + 'static,

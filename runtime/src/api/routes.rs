@@ -28,7 +28,7 @@ mod frozen;
 pub mod quarantine;
 pub mod verification;
 
-use std::{collections::BTreeMap, net::IpAddr, path::PathBuf, sync::Arc};
+use std::{collections::BTreeMap, net::IpAddr, path::PathBuf, sync::Arc, time::Duration};
 
 use axum::{
     Extension, Json, Router,
@@ -61,7 +61,7 @@ use tracing::warn;
 use super::{
     ErrorReply, ExplainReply, LogReply, NodeDescription, NodeNames, NodeSnapshot,
     command::command_named,
-    configuration,
+    configuration::{self, with_modules},
     remote::{RemoteError, RemoteNodes},
 };
 use crate::{
@@ -75,7 +75,7 @@ use crate::{
         filter::{FilterReader, FilterStatus},
         store::StoreError,
     },
-    volume::{bandwidth, frozen::restoring, quarantine::QuarantineRecords},
+    volume::{bandwidth, block, frozen::restoring, quarantine::QuarantineRecords},
 };
 
 /// The number of log entries that are returned by default.
@@ -343,14 +343,31 @@ async fn give_command(
         return Err(RefusedRequest::not_found(RefusalCode::UnknownCommand, text));
     };
     // The data path would refuse too, but only after this node had made the other copy outdated.
-    if module_command.is_prim() && restoring::is_unfinished(&api.state_dir, name) {
-        return Err(RefusedRequest::new(StatusCode::CONFLICT, restoring::UNFINISHED_TEXT));
+    if module_command.is_prim()
+        && let Some(text) = unusable_data(api, name).await
+    {
+        return Err(RefusedRequest::new(StatusCode::CONFLICT, text));
     }
     let command = match &query.by {
         Some(by) => Command::ModuleBy { module, command: module_command, detector: by.clone() },
         None => Command::Module { module, command: module_command },
     };
     give(api, command).await
+}
+
+/// Returns why this node has no data that could be served, if that is quickly known.
+async fn unusable_data(api: &Api, name: &str) -> Option<String> {
+    if restoring::is_unfinished(&api.state_dir, name) {
+        return Some(restoring::UNFINISHED_TEXT.to_owned());
+    }
+    let name = name.to_owned();
+    let absence = with_modules(api.state_dir.clone(), move |modules, membership| {
+        let module = modules.active_named(&name, membership.config());
+        let mut images = module.iter().flat_map(|it| block::image_paths(&it.config));
+        Ok(images.find_map(|image| block::explain_absence(&image)))
+    });
+    // The data disk may hang.
+    tokio::time::timeout(Duration::from_secs(1), absence).await.ok()?.ok()?
 }
 
 /// Sends a command that the node can only accept or refuse, and that returns no data.

@@ -41,6 +41,7 @@ pub use self::{
     file::{ImageFile, ImageOpener},
     image::{DISK_BYTES_MAX, DiskImage},
     port::PortKeeper,
+    quarantine::explain_absence,
     settings::{BlockSettings, BlockSystem, image_paths},
     thread::BlockVolume,
 };

@@ -1,11 +1,12 @@
 //! Restores a simulated mirror, and interrupts the restore with faults. The nodes run their real
 //! state machines, and [`havre_core::restoration`] makes the decisions of the job and the recovery.
 //!
-//! Besides the usual invariants, three are checked:
+//! Besides the usual invariants, four are checked:
 //!
 //! 1. When the faults have ended, the mirror becomes protected without an administrator.
 //! 2. Restored data never replace a write that was acknowledged after the present data were saved.
 //! 3. A restore reports success only if its data are served.
+//! 4. The peer may discard its former data only if they equal the saved data.
 
 mod job;
 
@@ -30,7 +31,8 @@ use crate::{
     net::{HostId, LinkProtocol},
     oracle::ObservedCluster as _,
     plan::{
-        ClusterSetup, DiskStep, Expectations, PlanAction, PlanStep, Policy, RunPlan, Selector, When,
+        ClusterSetup, DiskStep, Expectations, PlanAction, PlanStep, Policy, RunPlan, ScriptFault,
+        ScriptKind, Selector, When,
     },
     report::{timeline, violation_line},
     run::RunOptions,
@@ -157,10 +159,21 @@ impl RestoreRun<'_> {
             0 => {
                 self.direct.power_fails(primary.other());
                 (0..50).for_each(|_| self.turn());
+                if self.rng.below(3) == 0 {
+                    // The peer is outdated when the restore finds it.
+                    self.direct.command(primary, ModuleCommand::Stop);
+                    (0..20).for_each(|_| self.turn());
+                    self.direct.power_returns(primary.other());
+                    (0..50).for_each(|_| self.turn());
+                    self.consoles[primary.index()].restart_note = Some(0);
+                }
             }
             1 => self.host = primary.other(),
             _ => {}
         }
+        // The application may fail on the restored data.
+        let fault = (ScriptKind::Start, ScriptFault::Fail, u32::from(self.rng.below(10) == 0));
+        self.direct.machines[self.host.index()].os.faults.push(fault);
         self.begin_job(RestoreStart::Requested);
     }
 
@@ -296,6 +309,7 @@ impl RestoreRun<'_> {
 
     fn serves(&self) -> bool {
         let shows = |state| self.direct.shows(self.host, state, Some(Phase::Ready));
-        self.has_taken_effect && (shows(State::Alone) || shows(State::Prim))
+        let has_failed = self.direct.module(self.host).is_some_and(|it| it.failed_script.is_some());
+        self.has_taken_effect && !has_failed && (shows(State::Alone) || shows(State::Prim))
     }
 }

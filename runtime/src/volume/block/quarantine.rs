@@ -15,7 +15,7 @@ use havre_core::{
     status::QuarantinedFiles,
 };
 
-use super::BlockSettings;
+use super::{BlockSettings, HEADER_BYTES};
 use crate::{
     system::store,
     volume::{
@@ -112,6 +112,21 @@ impl ImageQuarantine {
         fs::rename(path, &kept)?;
         folder.ancestors().take(3).try_for_each(store::sync_dir)
     }
+}
+
+/// If the image was quarantined and the resync has not replaced it yet, returns a message that says
+/// so.
+pub fn explain_absence(image: &Path) -> Option<String> {
+    let folder = image.with_file_name(DIVERGED);
+    let is_absent = !fs::metadata(image).is_ok_and(|it| it.len() > HEADER_BYTES);
+    (is_absent && folder.read_dir().is_ok_and(|mut entries| entries.next().is_some())).then(|| {
+        format!(
+            "there is no disk in {}, because a resync has moved it into {} and has not replaced \
+             it yet: start the other node, or stop the module and move the image back",
+            image.display(),
+            folder.display()
+        )
+    })
 }
 
 /// Removes the record of an ongoing quarantine. Call this when the resync is complete, or when this

@@ -1,7 +1,9 @@
 //! The question that an administrator must answer before a paused resync continues. This file also
 //! builds its text for the log and for the module's verdict.
 
-use havre_core::replication::quarantine::{CopyReplacement, CopySize, ReplacementConcern};
+use havre_core::replication::quarantine::{
+    CopyReplacement, CopySize, ReplacementConcern, is_room_short,
+};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -21,6 +23,14 @@ pub struct QuarantineQuestion {
 }
 
 impl QuarantineQuestion {
+    /// Returns whether the quarantine may fill the disk, whichever concern has caused the question.
+    pub fn lacks_room(&self) -> bool {
+        let CopyReplacement { replaced, incoming, free_bytes, .. } = self.sides;
+        let is_short =
+            |free| is_room_short(replaced.bytes, incoming.unwrap_or_default().bytes, free);
+        self.concern == ReplacementConcern::TooLittleRoom || free_bytes.is_some_and(is_short)
+    }
+
     /// Returns the message for the secondary, which describes both copies and the possible answers.
     pub fn text(&self, module: &str) -> String {
         let Self { place, concern, sides } = self;

@@ -11,7 +11,7 @@ use havre_core::{
 };
 
 use super::RestoreRun;
-use crate::net::HostId;
+use crate::{net::HostId, oracle::ObservedCluster as _};
 
 pub(super) struct SimulatedJob {
     sequence: RestoreSequence,
@@ -50,7 +50,7 @@ impl RestoreRun<'_> {
             _ => {}
         }
         let action = job.sequence.next(now, PairView { own: &own, peer: peer.as_ref() });
-        let is_long = matches!(action, RestoreAction::Prepare | RestoreAction::Replace);
+        let is_long = matches!(action, RestoreAction::Prepare { .. } | RestoreAction::Replace);
         // Some steps take long enough for a failover of the peer.
         let turns = if self.rng.below(4) == 0 { 200 } else { 15 };
         job.busy = is_long.then(|| (action, self.rng.below(turns)));
@@ -59,10 +59,10 @@ impl RestoreRun<'_> {
         }
         if self.carry_out(action).is_none() {
             self.end_job();
-        } else if action == RestoreAction::Give(RestoreSide::Own, ModuleCommand::Stop)
+        } else if matches!(action, RestoreAction::Give(_, ModuleCommand::Stop))
             && self.rng.below(4) > 0
         {
-            // Usually the peer gets its command before it can take over.
+            // Usually both nodes get the command at almost the same time.
             self.continue_job();
         }
     }
@@ -71,6 +71,13 @@ impl RestoreRun<'_> {
     fn reach(&self, side: RestoreSide) -> Option<HostId> {
         let host = if side == RestoreSide::Own { self.host } else { self.host.other() };
         self.status(self.host, host).map(|_| host)
+    }
+
+    /// Two such copies differ at most in writes that were never acknowledged.
+    fn has_every_write(&self, host: HostId) -> bool {
+        let ledger = self.direct.oracle().ledger();
+        (0..ledger.block_count())
+            .all(|it| ledger.judge(it, &self.direct.content(host, it)).is_none())
     }
 
     /// Returns `None` if the job ends.
@@ -95,13 +102,21 @@ impl RestoreRun<'_> {
                     }
                 }
             }
-            RestoreAction::Prepare if self.job.as_ref()?.start == RestoreStart::Requested => {
+            RestoreAction::Prepare { is_peer_equal }
+                if self.job.as_ref()?.start == RestoreStart::Requested =>
+            {
                 // A node cannot know what a peer has done that it has never stopped.
                 let is_latest = self.reach(RestoreSide::Peer).is_some()
                     && self.status(self.host, self.host)?.up_to_date;
                 self.saved_at = is_latest.then_some(self.direct.now);
+                if is_peer_equal && !HostId::DATA.into_iter().all(|host| self.has_every_write(host))
+                {
+                    self.fail("the peer may discard data that were not saved");
+                }
             }
-            RestoreAction::Prepare => (self.mark == Some(RestoreStart::AtMixture)).then_some(())?,
+            RestoreAction::Prepare { .. } => {
+                (self.mark == Some(RestoreStart::AtMixture)).then_some(())?
+            }
             RestoreAction::Replace => {
                 assert!(self.direct.shows(self.host, State::Stop, None), "the module is stopped");
                 self.consoles[own].may_resume = true;
