@@ -85,6 +85,8 @@ pub enum RestoreEnd {
     PeerCannotBeStopped,
     /// The peer does not respond, and holds the lease.
     RunsElsewhere,
+    /// The peer has data of its own, and has not followed this primary yet.
+    PeerDiverged,
     DoesNotStop,
     StartedMeanwhile,
     /// The files were replaced, but this node has not become primary.
@@ -167,7 +169,7 @@ impl<'a> PairView<'a> {
         self.peer.map_or(heard, |peer| peer.lineage.current)
     }
 
-    /// Returns whether an administrator has made the peer primary on an outdated copy.
+    /// Returns whether the peer has usable data from another history, as after a forced primary.
     fn has_diverged(self) -> bool {
         let relation = self.peer.map(|peer| compare(&self.own.lineage, &peer.lineage));
         matches!(relation, Some(Relation::Diverged | Relation::Unrelated))
@@ -282,13 +284,16 @@ impl RestoreSequence {
             // A resumed restore leaves the peer alone, because it may be about to serve.
             peer => self.has_peer = is_requested && peer.is_some(),
         }
+        // Once stopped, this node could not start again without an administrator's choice.
+        if is_primary(pair.own.state) && pair.has_diverged() {
+            return RestoreAction::End(RestoreEnd::PeerDiverged);
+        }
         self.was_latest = is_requested && pair.own.up_to_date;
-        // The secondary gets `stop` first, so that it cannot take over. It delays its stop until it
-        // has the primary's last writes (`module/mirror/leaving.rs`).
+        // The primary stops first, so that the secondary receives its last writes.
         let mut sides = vec![RestoreSide::Own];
         sides.extend(self.has_peer.then_some(RestoreSide::Peer));
         sides.retain(|side| pair.of(*side).is_some_and(|status| !is_stopped(status)));
-        sides.sort_by_key(|side| pair.of(*side).is_some_and(|status| is_primary(status.state)));
+        sides.sort_by_key(|side| !pair.of(*side).is_some_and(|status| is_primary(status.state)));
         self.due.extend(sides.iter().copied().map(RestoreAction::NoteRestart));
         self.to_stop.extend(sides);
         self.enter(now, RestoreStage::Stopping);
@@ -314,7 +319,7 @@ impl RestoreSequence {
         if !pair.is_idle() || self.has_peer && !pair.peer.is_some_and(is_stopped) {
             return RestoreAction::Wait;
         }
-        // The peer may have continued alone before it got its own `stop`.
+        // The peer may have taken over before it got its own `stop`.
         let is_overtaken = pair
             .peer
             .is_some_and(|peer| compare(&pair.own.lineage, &peer.lineage) == Relation::RemoteNewer);
@@ -324,7 +329,8 @@ impl RestoreSequence {
         // With a witness, a peer that is cut off from now on starts the application by itself.
         let has_witness = pair.own.safeguards.iter().any(|it| it.arbiter == Arbiter::Witness);
         self.peer_generation = pair.peer_generation();
-        self.only_if_latest |= self.has_peer && has_witness && pair.own.up_to_date;
+        self.only_if_latest |=
+            self.has_peer && has_witness && pair.own.up_to_date && !pair.has_diverged();
         // Even an outdated peer may have the only copy of data that an earlier restore has undone.
         let is_equal = |peer: &ModuleStatus| {
             peer.up_to_date && compare(&pair.own.lineage, &peer.lineage) == Relation::Same

@@ -410,6 +410,24 @@ fn a_restore_never_claims_success_while_the_other_node_runs_the_application() {
 }
 
 #[test]
+#[ignore = "soak: stops and starts both nodes several times"]
+fn a_forced_primary_is_restored_before_the_other_node_has_followed_it() {
+    need::root();
+    let site = site_with_changed_files();
+    for line in ["stop", "waitstop"] {
+        site.does(1, line);
+    }
+    site.shell(0, ">later; sync .");
+    for line in ["stop", "waitstop"] {
+        site.does(0, line);
+    }
+    site.does(1, "prim --force");
+    site.does(1, "waitstate ALONE");
+    assert!(site.does(1, "backup restore --point latest --yes").contains("Both nodes have"));
+    assert_eq!(site.shell(0, "cat a; find .havre/diverged -name later | wc -l"), "old\n1\n");
+}
+
+#[test]
 #[ignore = "soak: waits until a node counts as lost"]
 fn the_other_node_continues_if_the_restoring_node_loses_power() {
     need::root();

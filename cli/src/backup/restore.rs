@@ -18,6 +18,7 @@ use havre_console::backup::{
     restic::Restic,
 };
 use havre_core::{
+    effect::ModuleCommand,
     generation::CopyState,
     restoration::{
         PairView, RestoreAction, RestoreEnd, RestoreSequence, RestoreSide, RestoreStart,
@@ -235,18 +236,24 @@ impl RunningRestore<'_> {
                 peer.and_then(|it| it.map_err(|why| self.refusal = Some(why.to_string())).ok());
             asks_peer = peer.is_some();
             let pair = PairView { own: &own, peer: peer.as_ref() };
-            match sequence.next(now(), pair) {
-                RestoreAction::End(end) => return self.end(end, pair),
-                RestoreAction::Give(side, command) => {
-                    let client = self.client(side);
-                    let given =
-                        block_on(async { Ok(client.give(&module.name, command, None).await?) });
-                    self.refusal = given.err().map(|error| error.to_string());
-                    match self.refusal {
-                        None => sequence.accepted(now()),
-                        Some(_) => thread::sleep(POLL * 3),
-                    }
+            let mut action = sequence.next(now(), pair);
+            while let RestoreAction::Give(side, command) = action {
+                let client = self.client(side);
+                let given = block_on(async { Ok(client.give(&module.name, command, None).await?) });
+                self.refusal = given.err().map(|error| error.to_string());
+                action = RestoreAction::Wait;
+                if self.refusal.is_some() {
+                    thread::sleep(POLL * 2);
+                    break;
                 }
+                sequence.accepted(now());
+                // The secondary must get its `stop` before it can take over.
+                if command == ModuleCommand::Stop {
+                    action = sequence.next(now(), pair);
+                }
+            }
+            match action {
+                RestoreAction::End(end) => return self.end(end, pair),
                 action => self.carry_out(action, pair)?,
             }
         }
@@ -349,6 +356,10 @@ impl RunningRestore<'_> {
             RestoreEnd::RunsElsewhere => bail!(
                 "{peer} is not responding, but the witness says that it runs {name}: repair the \
                  network, or give the command there"
+            ),
+            RestoreEnd::PeerDiverged => bail!(
+                "{peer} has data that this node lacks, after a forced primary or a split brain: \
+                 start {name} there, so that it quarantines them, and repeat the restore"
             ),
             RestoreEnd::DoesNotStop => bail!("{name} does not stop: {}", why(pair.own)),
             RestoreEnd::StartedMeanwhile => bail!("the module was started again meanwhile"),

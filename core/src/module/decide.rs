@@ -285,7 +285,8 @@ fn restored(view: &RoleFacts<'_>, only_if_latest: bool) -> Decision {
 fn was_latest(own: &Lineage, peer: Option<&Lineage>, policy: PolicyKind) -> bool {
     match peer.map(|peer| compare(own, peer)) {
         Some(Relation::Same | Relation::LocalNewer | Relation::BothBlank) => true,
-        Some(Relation::RemoteNewer | Relation::Diverged | Relation::Unrelated) => false,
+        Some(Relation::Diverged | Relation::Unrelated) => usable(own) && !peer.is_some_and(usable),
+        Some(Relation::RemoteNewer) => false,
         None => usable(own) && (!own.peer_in_sync || policy == PolicyKind::Lease),
     }
 }
@@ -401,6 +402,10 @@ mod tests {
         assert!(!was_latest(&blank, None, PolicyKind::Lease));
         let continued = lineage(&[Origin::Forced, Origin::Failover]);
         assert!(!was_latest(&own, Some(&continued), PolicyKind::Lease));
+        let mut diverged = lineage(&[Origin::Forced, Origin::Forced]);
+        assert!(!was_latest(&continued, Some(&diverged), PolicyKind::Lease));
+        diverged.copy = CopyState::Inconsistent;
+        assert!(was_latest(&continued, Some(&diverged), PolicyKind::Lease));
     }
 
     #[test]
