@@ -296,7 +296,11 @@ fn a_mixture_is_never_served() {
     fs::remove_file(note).expect("it exists");
     site.does(0, "prim --force");
     assert!(comes_true(|| site.does(0, "log -A").contains("holds a mixture")));
-    assert!(!site.pair.status(0).expect("it answers").application);
+    // Each attempt to promote counts as a running application until the data path has refused.
+    assert!(comes_true(|| site
+        .pair
+        .status(0)
+        .is_some_and(|it| it.wait.is_some() && !it.application)));
     site.does(0, "backup restore --point latest --yes");
     assert_eq!(site.shell(1, "cat a z"), "old\nold\n");
 
