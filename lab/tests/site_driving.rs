@@ -76,13 +76,16 @@ fn a_drill_loses_nothing_and_leaves_the_application_running_if_the_secondary_can
     let report = fs::read_to_string(report).expect("the drill has written it");
     assert!(report.contains("Die Übung ist bestanden") && report.contains("kein Alarmempfänger"));
 
-    let short_life = "mkdir -p /run/systemd/system/numbers.service.d && printf \
-        '[Service]\\nRuntimeMaxSec=2' >/run/systemd/system/numbers.service.d/life.conf";
-    lab.shell("node1", &format!("{short_life} && systemctl daemon-reload"));
+    // The service dies soon after its next start. `RuntimeMaxSec` would kill the running one too.
+    let edit_unit = |script: &str| {
+        let edit = format!("sed -i '{script}' /etc/systemd/system/numbers.service");
+        lab.shell("node1", &format!("{edit} && systemctl daemon-reload"));
+    };
+    edit_unit("s/^ExecStart=/&timeout 2 /");
     let steps = lab.drill(1, "--yes --no-verify");
     assert!(steps.contains("Switch back to node1: FAILED"), "{steps}");
     assert_eq!(lab.ends(0, "status", "--wait protected --check")["primary"], "node2");
-    lab.shell("node1", "rm -r /run/systemd/system/numbers.service.d && systemctl daemon-reload");
+    edit_unit("s/timeout 2 //");
     lab.shell("node2", "havre swap");
     assert!(comes_true(|| lab.ends(0, "status", "--wait protected")["primary"] == "node1"));
 
