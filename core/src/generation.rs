@@ -13,7 +13,10 @@ use std::fmt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::ids::NodeId;
+use crate::{
+    ids::NodeId,
+    mutant::{self, Mutant},
+};
 
 /// The number of earlier generations that a [`Lineage`] keeps. A peer that has missed more
 /// generations gets a full resync.
@@ -61,7 +64,12 @@ impl Generation {
     /// Returns whether the generation began with the data of a restore point. Those data do not
     /// continue the data of the generations before.
     pub fn is_restore(self) -> bool {
-        self.origin == Origin::Forced && self.nonce >> 32 == u64::from(RESTORE_TAG)
+        self.nonce >> 32 == u64::from(RESTORE_TAG)
+    }
+
+    /// Returns whether an administrator has chosen the data with which the generation began.
+    pub fn is_forced(self) -> bool {
+        self.origin == Origin::Forced || self.is_restore()
     }
 }
 
@@ -183,6 +191,18 @@ impl Lineage {
             self.copy = if live { CopyState::Consistent } else { CopyState::Inconsistent };
         }
         self
+    }
+
+    /// Returns whether the histories have diverged, and only this one was forced since then.
+    pub(crate) fn is_chosen_over(&self, other: &Self) -> bool {
+        let was_forced = |one: &Self, other: &Self| {
+            let history = one.current.iter().chain(&one.ancestors);
+            history.take_while(|it| !other.knows(**it)).any(|it| it.origin == Origin::Forced)
+        };
+        compare(self, other) == Relation::Diverged
+            && was_forced(self, other)
+            && !was_forced(other, self)
+            && !mutant::active(Mutant::RestoreForgetsChoice)
     }
 
     pub(crate) fn knows(&self, generation: Generation) -> bool {

@@ -185,10 +185,12 @@ mutants! {
     FrozenStaysSealed,
     /// Changes, and with them a takeover, are held back until the frozen copy is complete.
     FrozenHoldOutlastsTakeover,
+    /// The frozen copy is called complete although its changed files were not synced.
+    FrozenFileNotSynced,
     /// A restore marks its directories only after it has changed the files.
     FrozenRestoreMarkedLate,
-    /// Restored data are served although the witness knows that the peer has continued.
-    RestoreOverridesWitness,
+    /// A resumed restore overrides the witness and a forced peer, although the peer has continued.
+    RestoreOverridesPeer,
     /// A restore drops the notes that start the module again before it replaces the files.
     RestoreForgetsRestart,
     /// An interrupted restore is not resumed, although no node has the former data.
@@ -197,6 +199,8 @@ mutants! {
     RestoreNeverGivenUp,
     /// A restore lets the peer discard its former data, although they differ from the saved data.
     RestoreDiscardsUnsaved,
+    /// After an interrupted restore, a forced primary gives way to the data that it has replaced.
+    RestoreForgetsChoice,
 }
 
 #[cfg(feature = "mutants")]

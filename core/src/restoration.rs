@@ -12,6 +12,8 @@ pub mod recovery;
 
 use std::{collections::VecDeque, time::Duration};
 
+use serde::{Deserialize, Serialize};
+
 use crate::{
     effect::ModuleCommand,
     generation::{Generation, Relation, compare},
@@ -32,6 +34,13 @@ const FOLLOWING_LIMIT: Duration = Duration::from_mins(1);
 pub enum RestoreSide {
     Own,
     Peer,
+}
+
+/// What a node was when a restore stopped it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FormerRole {
+    Primary,
+    Other,
 }
 
 /// Where a restore begins.
@@ -56,7 +65,7 @@ pub struct PairView<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RestoreAction {
     /// Note durably, on that node too, that the module must start there if the job ends.
-    NoteRestart(RestoreSide),
+    NoteRestart(RestoreSide, FormerRole),
     ForgetRestart(RestoreSide),
     /// Give a command, and call [`RestoreSequence::accepted`] unless it is refused.
     Give(RestoreSide, ModuleCommand),
@@ -177,6 +186,11 @@ impl<'a> PairView<'a> {
             && !mutant::active(Mutant::RestoreNeverGivenUp)
     }
 
+    /// Returns whether an administrator has forced this node in spite of the peer's data.
+    fn is_own_chosen(self) -> bool {
+        self.peer.is_some_and(|peer| self.own.lineage.is_chosen_over(&peer.lineage))
+    }
+
     fn is_idle(self) -> bool {
         is_stopped(self.own) && !runs_elsewhere(self.own)
     }
@@ -216,7 +230,9 @@ impl RestoreSequence {
             _ if self.is_suspended(pair.own) => RestoreAction::End(RestoreEnd::Suspended),
             // This node would otherwise protect its former data, which the restore has replaced.
             RestoreStage::Beginning | RestoreStage::Replaced
-                if self.start != RestoreStart::Requested && pair.has_diverged() =>
+                if self.start != RestoreStart::Requested
+                    && pair.has_diverged()
+                    && !pair.is_own_chosen() =>
             {
                 self.due.push_back(RestoreAction::End(RestoreEnd::Superseded));
                 RestoreAction::Give(RestoreSide::Own, ModuleCommand::Second { full_resync: true })
@@ -293,8 +309,12 @@ impl RestoreSequence {
         let mut sides = vec![RestoreSide::Own];
         sides.extend(self.has_peer.then_some(RestoreSide::Peer));
         sides.retain(|side| pair.of(*side).is_some_and(|status| !is_stopped(status)));
-        sides.sort_by_key(|side| !pair.of(*side).is_some_and(|status| is_primary(status.state)));
-        self.due.extend(sides.iter().copied().map(RestoreAction::NoteRestart));
+        let role = |side| match pair.of(side).is_some_and(|status| is_primary(status.state)) {
+            true => FormerRole::Primary,
+            false => FormerRole::Other,
+        };
+        sides.sort_by_key(|side| role(*side) != FormerRole::Primary);
+        self.due.extend(sides.iter().map(|side| RestoreAction::NoteRestart(*side, role(*side))));
         self.to_stop.extend(sides);
         self.enter(now, RestoreStage::Stopping);
         self.next(now, pair)

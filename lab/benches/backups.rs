@@ -7,8 +7,8 @@ use std::{
     fs,
     os::unix::fs::{FileExt as _, PermissionsExt as _},
     path::{Path, PathBuf},
-    process::Command,
-    time::{Duration, Instant},
+    process::{Command, Stdio},
+    time::{Duration, Instant, SystemTime},
 };
 
 use anyhow::{Context as _, Result, ensure};
@@ -18,8 +18,9 @@ use havre_lab::{
     machines::pair::{LaboratoryPair, PairSpec},
 };
 
-const ROUNDS: usize = 20;
-const WINDOW_SECONDS: &str = "4";
+const ROUNDS: usize = 40;
+const WINDOW: Duration = Duration::from_secs(5);
+const SETTLING: Duration = Duration::from_millis(300);
 
 fn main() -> Result<()> {
     let parts = Vec::from_iter(std::env::args().skip(1).filter(|argument| argument != "--bench"));
@@ -67,48 +68,66 @@ fn database(directory: &Path, program: &Path) -> Result<()> {
     application.prepare(&pair.disk(0))?;
     pair.start_all()?;
     let address = pair.virtual_address();
-    let pgbench = |words: &[&str]| -> Result<String> {
-        let mut command = Command::new(server.bin().join("pgbench"));
-        command.args(words).arg(format!("host={address} port={PORT} user=postgres"));
-        Ok(String::from_utf8(command.output()?.stdout)?)
-    };
-    pair.cluster.lab().as_client(|| pgbench(&["-i", "-s", "10"]))?;
+    let target = format!("host={address} port={PORT} user=postgres");
+    let pgbench = || Command::new(server.bin().join("pgbench"));
+    pair.cluster.lab().as_client(|| pgbench().args(["-i", "-s", "10", &target]).output())?;
     refresh(&pair)?;
-    let (mut rates, mut pauses, mut times) = ([vec![], vec![]], [0.0f64; 2], Vec::new());
-    let mut last = 0;
-    // The order within a pair of windows alternates, because the rate drifts over time.
-    for refreshes in (0..2 * ROUNDS).map(|window| window.div_ceil(2) % 2) {
+    let (mut windows, mut last) = ([vec![], vec![]], 0);
+    let mut pauses = [0.0f64; 2];
+    let log = directory.join("commits");
+    let mut load = pgbench();
+    load.args(["-n", "-c", "8", "-T", "3600", "--log", "--log-prefix"]).arg(&log).arg(&target);
+    let mut load = pair.cluster.lab().as_client(|| load.stdout(Stdio::null()).spawn())?;
+    // Each refresh lies between two windows without one, because the rate drifts over time.
+    for refreshes in (0..=2 * ROUNDS).map(|window| window % 2) {
         let (place, begun) = (pair.cluster.lab().client_namespace()?, Instant::now());
-        let other = pair.cluster.lab().client_namespace()?;
         let workload =
-            Workload::start_paced(other, application.client(address), Duration::ZERO, last);
-        let printed = std::thread::scope(|scope| {
-            let load = scope.spawn(|| {
-                place.move_in()?;
-                pgbench(&["-n", "-c", "8", "-T", WINDOW_SECONDS])
-            });
-            std::thread::sleep(Duration::from_millis(500));
-            times.extend((refreshes == 1).then(|| refresh(&pair)).transpose()?);
-            load.join().ok().context("pgbench has failed")?
-        })?;
-        let rate = printed.split_once("tps = ").and_then(|(_, rest)| rest.split(' ').next());
-        rates[refreshes].push(rate.context("pgbench has printed no rate")?.parse()?);
+            Workload::start_paced(place, application.client(address), Duration::ZERO, last);
+        std::thread::sleep(SETTLING);
+        let start = unix_seconds()?;
+        match refreshes {
+            0 => std::thread::sleep(WINDOW),
+            _ => drop(refresh(&pair)?),
+        }
+        windows[refreshes].push(start..unix_seconds()?);
+        std::thread::sleep(SETTLING);
         let records = workload.stop();
-        ensure!(records.acknowledged.len() > 100, "the client has hardly committed");
+        ensure!(records.acknowledged.len() > 20, "the client has hardly committed");
         last = records.last;
         pauses[refreshes] = pauses[refreshes].max(records.longest_gap(begun).as_secs_f64());
     }
-    let [without, with] = rates.map(median);
+    // This gives pgbench the time to write out the last window's log.
+    std::thread::sleep(SETTLING * 4);
+    load.kill()?;
+    load.wait()?;
+    let commits = commit_times(&log.with_extension(load.id().to_string()))?;
+    let time = median(windows[1].iter().map(|it| it.end - it.start).collect());
+    let [without, with] = windows.map(|windows| {
+        let count = commits.iter().filter(|at| windows.iter().any(|it| it.contains(at))).count();
+        count as f64 / windows.iter().map(|it| it.end - it.start).sum::<f64>()
+    });
     println!(
-        "pgbench, {ROUNDS} windows of {WINDOW_SECONDS} s: {without:.0} tps without a refresh, \
-         {with:.0} tps with one ({:.2}); a refresh takes {:.2} s; longest pause between two \
-         commits {:.0} ms without, {:.0} ms with",
+        "pgbench: {with:.0} tps during {ROUNDS} refreshes, and {without:.0} tps between them \
+         ({:.2}); a refresh takes {time:.2} s; longest pause between two commits {:.0} ms with a \
+         refresh, {:.0} ms without",
         with / without,
-        median(times),
-        pauses[0] * 1e3,
-        pauses[1] * 1e3
+        pauses[1] * 1e3,
+        pauses[0] * 1e3
     );
     Ok(())
+}
+
+fn unix_seconds() -> Result<f64> {
+    Ok(SystemTime::UNIX_EPOCH.elapsed()?.as_secs_f64())
+}
+
+/// Reads pgbench's log. The last two of the six fields of a line are seconds and microseconds.
+fn commit_times(log: &Path) -> Result<Vec<f64>> {
+    let time = |line: &str| {
+        let mut fields = line.split(' ').skip(4).map(|field| field.parse::<f64>().ok());
+        Some(fields.next()?? + fields.next()?? * 1e-6)
+    };
+    Ok(fs::read_to_string(log)?.lines().filter_map(time).collect())
 }
 
 fn changes(directory: &Path, program: &Path, is_sparse: bool) -> Result<()> {

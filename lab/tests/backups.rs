@@ -323,9 +323,9 @@ fn site_with_changed_files() -> BackupSite {
 }
 
 /// Makes a restore on node1 fail between the files `a` and `z`. `z` stays immutable.
-fn leave_mixture(site: &BackupSite) {
-    let mut restore = site.restore_until(0, "is stopped");
-    site.shell(0, "chattr +i z");
+fn leave_mixture(site: &BackupSite, node: usize) {
+    let mut restore = site.restore_until(node, "is stopped");
+    site.shell(node, "chattr +i z");
     assert!(!restore.wait().expect("it ends").success());
 }
 
@@ -334,7 +334,7 @@ fn leave_mixture(site: &BackupSite) {
 fn after_a_mixture_the_former_data_are_served_or_the_restore_is_resumed() {
     need::root();
     let mut site = site_with_changed_files();
-    leave_mixture(&site);
+    leave_mixture(&site, 0);
     let started = site.tries(1, "waitstate PRIM --timeout 60");
     drop(site.tries(0, "stop"));
     site.does(0, "waitstop");
@@ -348,7 +348,7 @@ fn after_a_mixture_the_former_data_are_served_or_the_restore_is_resumed() {
     site.does(0, "waitstate PRIM --timeout 60");
     site.pair.cluster.power_off(1).expect("a power cut");
     site.does(0, "waitstate ALONE --timeout 60");
-    leave_mixture(&site);
+    leave_mixture(&site, 0);
     assert_eq!(site.shell(0, "chattr -i z; cat a z"), "old\nnew\n");
     site.pair.cluster.power_off(0).expect("a power cut");
     site.pair.cluster.revive(0).expect("it boots");
@@ -429,6 +429,62 @@ fn a_forced_primary_is_restored_before_the_other_node_has_followed_it() {
     site.does(1, "waitstate ALONE");
     assert!(site.does(1, "backup restore --point latest --yes").contains("Both nodes have"));
     assert_eq!(site.shell(0, "cat a; find .havre/diverged -name later | wc -l"), "old\n1\n");
+}
+
+/// Returns a pair whose second node is a forced primary. The first node is stopped and switched
+/// off, and has the only copy of the file `later`.
+fn site_with_forced_primary() -> BackupSite {
+    let mut site = site_with_changed_files();
+    site.pair.cluster.power_off(1).expect("a power cut");
+    site.does(0, "waitstate ALONE --timeout 60");
+    site.shell(0, ">later; sync .");
+    for line in ["stop", "waitstop"] {
+        site.does(0, line);
+    }
+    site.pair.cluster.power_off(0).expect("a power cut");
+    site.pair.cluster.revive(1).expect("it boots");
+    assert!(comes_true(|| site.tries(1, "prim --force").is_ok()));
+    site.does(1, "waitstate ALONE --timeout 60");
+    site
+}
+
+#[test]
+#[ignore = "soak: waits for several timeouts"]
+fn a_restore_waits_until_a_node_that_has_missed_a_forced_primary_has_followed_it() {
+    need::root();
+    let mut site = site_with_forced_primary();
+    site.pair.cluster.revive(0).expect("it boots");
+    assert!(comes_true(|| site.pair.status(1).is_some_and(|it| it.peers[0].alive)));
+    site.refuses_at_once(1, "backup restore --point latest --yes", "has data that this node");
+    site.does(0, "start");
+    assert_eq!(site.pair.wait_until_whole(LIMIT).ok(), Some(1));
+    assert!(site.does(1, "backup restore --point latest --yes").contains("Both nodes have"));
+}
+
+#[test]
+#[ignore = "soak: waits for several timeouts"]
+fn a_forced_primary_serves_again_if_the_other_node_returns_during_its_restore() {
+    need::root();
+    for is_mixture in [false, true] {
+        let mut site = site_with_forced_primary();
+        if is_mixture {
+            leave_mixture(&site, 1);
+            site.pair.cluster.revive(0).expect("it boots");
+            site.refuses(1, "waitstate ALONE --timeout 15", "");
+            site.shell(1, "chattr -i z");
+        } else {
+            let mut restore = site.restore_until(1, "is stopped");
+            site.pair.cluster.power_off(1).expect("a power cut");
+            restore.wait().expect("it ends");
+            [0, 1].into_iter().for_each(|node| site.pair.cluster.revive(node).expect("it boots"));
+        }
+        assert!(comes_true(|| site.tries(1, "waitstate ALONE --timeout 120").is_ok()));
+        let content = if is_mixture { "old\nold\n" } else { "new\nnew\n" };
+        assert_eq!(site.shell(1, "cat a z"), content);
+        site.does(0, "start");
+        assert_eq!(site.pair.wait_until_whole(LIMIT).ok(), Some(1));
+        assert_eq!(site.shell(0, "find .havre/diverged -name later | wc -l"), "1\n");
+    }
 }
 
 #[test]

@@ -7,6 +7,7 @@
 //! | [`changes`] | remembers what has changed since the frozen copy was last refreshed |
 //! | `tracking` | converts the operations on replicated directories into such changes |
 //! | [`refresh`] | decides when to copy, when to hold changes back, and when to seal the copy |
+//! | [`pace`] | decides when a pass rests for a busy application |
 //! | [`folder`] | keeps the frozen copy on the disk, and says whether it is complete |
 //! | `copier`, `content` | make the changed entries of one tree equal to those of another |
 //! | [`restore`] | replaces the live data with the data of a restore point |
@@ -15,6 +16,7 @@ pub mod changes;
 mod content;
 mod copier;
 pub mod folder;
+pub mod pace;
 pub mod refresh;
 pub mod restore;
 pub(crate) mod tracking;

@@ -259,7 +259,7 @@ const fn policy_of(seed: u64) -> Policy {
 /// The properties that a network partition may violate if there is no witness. Both nodes then
 /// serve. Afterwards, the writes that one node acknowledged during the partition are quarantined
 /// (docs/user/guarantees.md).
-const BROKEN_BY_SPLITS: [Property; 4] =
+pub(crate) const BROKEN_BY_SPLITS: [Property; 4] =
     [Property::OnePrimary, Property::OneAddress, Property::AckedSurvive, Property::ReadsCorrect];
 
 fn whole(name: String, setup: ClusterSetup, steps: Vec<PlanStep>) -> RunPlan {

@@ -7,6 +7,7 @@
 use crate::{
     generation::{CopyState, Generation, Lineage, Origin, Relation, compare},
     ids::NodeId,
+    mutant::{self, Mutant},
     quorum::policy::PolicyKind,
     status::{Phase, State, WaitReason},
     wire::message::MirrorSummary,
@@ -223,8 +224,7 @@ fn by_rank(view: &RoleFacts<'_>, summary: &MirrorSummary) -> PrimaryChoice {
 
 fn usable(lineage: &Lineage) -> bool {
     lineage.copy == CopyState::Consistent
-        || crate::mutant::active(crate::mutant::Mutant::OutdatedMayPromote)
-            && lineage.copy == CopyState::Outdated
+        || mutant::active(Mutant::OutdatedMayPromote) && lineage.copy == CopyState::Outdated
 }
 
 fn origin(view: &RoleFacts<'_>) -> Origin {
@@ -274,9 +274,14 @@ fn requested_primary(view: &RoleFacts<'_>, force: bool) -> Decision {
 
 fn restored(view: &RoleFacts<'_>, only_if_latest: bool) -> Decision {
     let peer = view.heard.map(|summary| &summary.lineage);
-    match !only_if_latest || was_latest(view.recorded, peer, view.policy) {
-        true => Decision::Promote(Origin::Forced),
-        false => Decision::Wait(WaitReason::NotUpToDate),
+    if only_if_latest && !was_latest(view.recorded, peer, view.policy) {
+        return Decision::Wait(WaitReason::NotUpToDate);
+    }
+    // An administrator may have forced a peer that is not responding. The promotion then ranks as
+    // an ordinary start, both at the witness and after a split brain.
+    match only_if_latest && peer.is_none() && !mutant::active(Mutant::RestoreOverridesPeer) {
+        true => Decision::Promote(Origin::Standalone),
+        false => Decision::Promote(Origin::Forced),
     }
 }
 
@@ -285,7 +290,9 @@ fn restored(view: &RoleFacts<'_>, only_if_latest: bool) -> Decision {
 fn was_latest(own: &Lineage, peer: Option<&Lineage>, policy: PolicyKind) -> bool {
     match peer.map(|peer| compare(own, peer)) {
         Some(Relation::Same | Relation::LocalNewer | Relation::BothBlank) => true,
-        Some(Relation::Diverged | Relation::Unrelated) => usable(own) && !peer.is_some_and(usable),
+        Some(Relation::Diverged | Relation::Unrelated) => {
+            usable(own) && peer.is_some_and(|peer| !usable(peer) || own.is_chosen_over(peer))
+        }
         Some(Relation::RemoteNewer) => false,
         None => usable(own) && (!own.peer_in_sync || policy == PolicyKind::Lease),
     }
@@ -404,6 +411,9 @@ mod tests {
         assert!(!was_latest(&own, Some(&continued), PolicyKind::Lease));
         let mut diverged = lineage(&[Origin::Forced, Origin::Forced]);
         assert!(!was_latest(&continued, Some(&diverged), PolicyKind::Lease));
+        assert!(was_latest(&diverged, Some(&continued), PolicyKind::Lease));
+        let forced_too = lineage(&[Origin::Forced, Origin::Failover, Origin::Forced]);
+        assert!(!was_latest(&diverged, Some(&forced_too), PolicyKind::Lease));
         diverged.copy = CopyState::Inconsistent;
         assert!(was_latest(&continued, Some(&diverged), PolicyKind::Lease));
     }

@@ -13,6 +13,10 @@ const MEMORY_BYTES_MAX: usize = 16 << 20;
 const ENTRY_BYTES: usize = 130;
 const LIST_BYTES: usize = 200;
 const RANGE_BYTES: usize = 36;
+/// Copying an entry costs about as much as copying this many bytes.
+pub const ENTRY_WORK_BYTES: u64 = 4096;
+/// A longer range is not a write but a hole, which costs little.
+const RANGE_WORK_BYTES_MAX: u64 = 8 << 20;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum ChangedEntry {
@@ -57,6 +61,7 @@ pub struct FrozenChanges {
     pub(super) is_everything: bool,
     pub(super) roots: BTreeMap<u8, RootChanges>,
     memory_bytes: usize,
+    backlog_bytes: u64,
 }
 
 impl EntryChanges {
@@ -67,25 +72,33 @@ impl EntryChanges {
         }
     }
 
-    fn add(&mut self, change: NewChange) {
+    /// Returns how many of the changed bytes may be new to this set.
+    fn add(&mut self, change: NewChange) -> u64 {
         match (&mut *self, change) {
-            (Self::Whole, _) | (_, NewChange::Attributes) => {}
-            (_, NewChange::Whole) => *self = Self::Whole,
+            (Self::Whole, NewChange::Bytes(range)) => range.end.saturating_sub(range.start),
+            (_, NewChange::Attributes) => 0,
+            (_, NewChange::Whole) => {
+                *self = Self::Whole;
+                0
+            }
             (Self::Attributes, NewChange::Bytes(range)) => {
                 *self = Self::Bytes([(range.start, range.end)].into());
+                range.end.saturating_sub(range.start)
             }
             (Self::Bytes(ranges), NewChange::Bytes(Range { mut start, mut end })) => {
                 if let Some((&before, &reach)) = ranges.range(..=start).next_back() {
                     if reach >= end {
-                        return;
+                        return 0;
                     }
                     start = if reach >= start { before } else { start };
                 }
+                let mut known = 0;
                 while let Some((&inside, &reach)) = ranges.range(start..=end).next() {
-                    end = end.max(reach);
+                    (end, known) = (end.max(reach), known + (reach - inside));
                     ranges.remove(&inside);
                 }
                 ranges.insert(start, end);
+                end - start - known
             }
         }
     }
@@ -110,6 +123,15 @@ impl FrozenChanges {
         !self.is_everything && self.is_tracking()
     }
 
+    /// Estimates the work of copying this set. Every noted change increases the result. It is at
+    /// its maximum if the set may soon overflow.
+    pub const fn backlog_bytes(&self) -> u64 {
+        match self.is_everything || self.memory_bytes > MEMORY_BYTES_MAX / 2 {
+            true => u64::MAX,
+            false => self.backlog_bytes,
+        }
+    }
+
     pub fn note_everything(&mut self) {
         (self.is_everything, self.roots, self.memory_bytes) = (true, BTreeMap::new(), 0);
     }
@@ -121,6 +143,7 @@ impl FrozenChanges {
         }
         let (of_root, memory_bytes) = (self.roots.entry(root).or_default(), &mut self.memory_bytes);
         let mut new = |path_bytes: usize| {
+            self.backlog_bytes += ENTRY_WORK_BYTES;
             *memory_bytes += ENTRY_BYTES + path_bytes;
             EntryChanges::default()
         };
@@ -133,7 +156,7 @@ impl FrozenChanges {
             }
         };
         self.memory_bytes -= changes.memory_bytes();
-        changes.add(change);
+        self.backlog_bytes += changes.add(change).clamp(1, RANGE_WORK_BYTES_MAX);
         self.memory_bytes += changes.memory_bytes();
         if self.memory_bytes > MEMORY_BYTES_MAX {
             self.shrink();
@@ -187,6 +210,7 @@ mod tests {
         }
         let merged = EntryChanges::Bytes([(0, 4), (5, 31)].into());
         assert_eq!(changes.roots[&0].named[&b"a"[..]], merged);
+        assert_eq!(changes.backlog_bytes(), ENTRY_WORK_BYTES + 4 + 26 + 1);
     }
 
     #[test]

@@ -7,11 +7,14 @@
 //! more name in a separate folder. That name is the number of the inode in `from`.
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, HashMap, hash_map::Entry},
     io::{self, ErrorKind},
 };
 
-use havre_core::replication::record::Location;
+use havre_core::{
+    mutant::{self, Mutant},
+    replication::record::Location,
+};
 
 use super::{
     CopyProgress,
@@ -24,6 +27,8 @@ use crate::{
 };
 
 const NAMES_MAX: usize = 16_384;
+/// Beyond this number of changed entries, it is quicker to sync the whole file system.
+const UNSYNCED_MAX: usize = 500;
 
 /// Copies one replicated directory. In both trees, that directory has the number 0.
 #[derive(Debug)]
@@ -39,6 +44,10 @@ pub(super) struct TreeCopier {
     /// The names that searches have found for such files, or `None` if a file has no name.
     names: HashMap<u64, Option<Location>>,
     content: ContentCopier,
+    /// The entries of `to` that have changed since the last sync, by inode number, or `None` if
+    /// that may be any entry. They stay open, because the kernel may forget the write error of a
+    /// closed file.
+    unsynced: Option<HashMap<u64, Handle>>,
 }
 
 /// An open entry of `from`.
@@ -54,8 +63,18 @@ impl TreeCopier {
         has_reflinks: bool,
     ) -> Self {
         let content = ContentCopier::new(from.geometry().payload_bytes() as usize);
-        let (nameless, names) = Default::default();
-        Self { from, to, anchors, has_loose_anchors: true, has_reflinks, nameless, names, content }
+        let (nameless, names, unsynced) = Default::default();
+        Self {
+            from,
+            to,
+            anchors,
+            has_loose_anchors: true,
+            has_reflinks,
+            nameless,
+            names,
+            content,
+            unsynced,
+        }
     }
 
     /// Compares everything at and below `top`.
@@ -86,6 +105,32 @@ impl TreeCopier {
             if let Some(place) = self.names.get(&inode).cloned().flatten() {
                 self.copy_entry(&place, &changes, progress)?;
             }
+        }
+        Ok(())
+    }
+
+    /// Makes the copy durable. A sync of the whole file system would also write the application's
+    /// unsynced data, and its commits would have to wait for that.
+    pub(super) fn sync(&mut self) -> io::Result<()> {
+        let Some(handles) = self.unsynced.replace(HashMap::new()) else {
+            return self.anchors.sync_file_system();
+        };
+        handles.values().chain([&self.anchors]).try_for_each(|handle| handle.sync())
+    }
+
+    fn note_unsynced(&mut self, (directory, name): EntryOf<'_>, kind: InodeKind) -> io::Result<()> {
+        // Entries of other kinds cannot be opened for a sync.
+        self.unsynced.take_if(|it| {
+            it.len() >= UNSYNCED_MAX || !matches!(kind, InodeKind::File | InodeKind::Directory)
+        });
+        let Some(handles) = &mut self.unsynced else { return Ok(()) };
+        let purpose = match kind {
+            InodeKind::Directory => OpenFor::Entries,
+            _ if mutant::active(Mutant::FrozenFileNotSynced) => return Ok(()),
+            _ => OpenFor::Reading,
+        };
+        if let Entry::Vacant(free) = handles.entry(directory.status(name)?.identity.inode) {
+            free.insert(directory.open(name, purpose)?);
         }
         Ok(())
     }
@@ -187,6 +232,10 @@ impl TreeCopier {
         };
         let InodeStatus { kind, size, identity, .. } = original.status;
         let was_there = self.give_name(&original, copy, place)?;
+        if !was_there {
+            self.note_unsynced((&*directory, ITSELF), InodeKind::Directory)?;
+        }
+        self.note_unsynced(copy, kind)?;
         let changes = if was_there { changes } else { &EntryChanges::Whole };
         if kind == InodeKind::File && *changes != EntryChanges::Attributes {
             let to = directory.open(name, OpenFor::Writing)?;
@@ -277,6 +326,7 @@ impl TreeCopier {
             self.to.forget_parents();
         }
         self.has_loose_anchors |= present.kind == InodeKind::Directory || present.is_linked();
+        self.note_unsynced((directory, ITSELF), InodeKind::Directory)?;
         removal::remove(&self.to, directory, name, place)
     }
 }

@@ -101,7 +101,7 @@ impl FrozenCopy {
         }
         for part in parts.values_mut() {
             part.copier.remove_loose_anchors()?;
-            part.folder.sync_file_system()?;
+            part.copier.sync()?;
             part.folder.make(COMPLETE, NewEntry::Symlink(token.to_string().as_bytes()))?;
             part.folder.sync()?;
             part.token = Some(token);

@@ -22,7 +22,8 @@ pub const HOLD_MAX: Duration = Duration::from_millis(200);
 /// The hold begins when a pass has taken less than this time multiplied by the number of passes so
 /// far. A refresh that converges slowly thereby accepts a longer hold.
 const SHORT_PASS: Duration = Duration::from_millis(10);
-const PASSES_MAX: u32 = 40;
+const PASSES_MAX: u32 = 50;
+const RESTING_PASSES_MAX: u32 = 15;
 
 /// The state of the live data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,8 +38,17 @@ pub enum LiveData {
 /// Work for the worker. The data path reports its end with [`CopyRefresh::step_ended`].
 #[derive(Debug)]
 pub enum RefreshStep {
-    Pass { changes: FrozenChanges, is_first: bool },
+    Pass { changes: FrozenChanges, urgency: PassUrgency },
     Seal,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PassUrgency {
+    /// The pass may be long, and nothing waits for it. It may rest, and has a low CPU priority.
+    First,
+    MayRest,
+    /// The application is held, or the passes converge slowly.
+    Urgent,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -159,7 +169,12 @@ impl CopyRefresh {
         attempt.worker = WorkerActivity::Copying { since: now };
         let next = FrozenChanges::of(self.changes.scope.clone());
         let changes = std::mem::replace(&mut self.changes, next);
-        Some(RefreshStep::Pass { changes, is_first: attempt.passes == 1 })
+        let urgency = match (attempt.hold, attempt.passes) {
+            (Hold::NotYet, 1) => PassUrgency::First,
+            (Hold::NotYet, ..=RESTING_PASSES_MAX) => PassUrgency::MayRest,
+            _ => PassUrgency::Urgent,
+        };
+        Some(RefreshStep::Pass { changes, urgency })
     }
 
     pub fn step_ended(&mut self, now: Instant, has_succeeded: bool) {

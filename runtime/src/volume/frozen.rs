@@ -132,12 +132,13 @@ impl FrozenKeeper {
     /// Starts the next step. Call this after [`collect`](Self::collect).
     pub fn turn(&mut self, refresh: &mut CopyRefresh, now: Instant, live: LiveData) {
         let job = refresh.advance(now, live).map(|step| match step {
-            RefreshStep::Pass { changes, is_first } => FrozenJob::Pass { changes, is_first },
+            RefreshStep::Pass { changes, urgency } => FrozenJob::Pass { changes, urgency },
             RefreshStep::Seal => {
                 self.equal_at_ms = now_ms();
                 FrozenJob::Seal
             }
         });
+        self.worker.backlog_bytes.store(refresh.changes.backlog_bytes(), Ordering::Relaxed);
         if let Some(job) = job {
             self.worker.start(job, self.results.0.clone());
         }

@@ -1,12 +1,13 @@
 //! Restores a simulated mirror, and interrupts the restore with faults. The nodes run their real
 //! state machines, and [`havre_core::restoration`] makes the decisions of the job and the recovery.
 //!
-//! Besides the usual invariants, four are checked:
+//! Besides the usual invariants, five are checked:
 //!
 //! 1. When the faults have ended, the mirror becomes protected without an administrator.
 //! 2. Restored data never replace a write that was acknowledged after the present data were saved.
 //! 3. A restore reports success only if its data are served.
 //! 4. The peer may discard its former data only if they equal the saved data.
+//! 5. In a split brain, a resumed restore gives way to a peer that was forced in the meantime.
 
 mod job;
 
@@ -14,12 +15,13 @@ use std::time::Duration;
 
 use havre_core::{
     effect::ModuleCommand,
+    generation::Origin,
     restoration::{
-        PairView, RestoreStart,
-        recovery::{RecoveryAction, RecoveryFacts, RestoreRecovery},
+        FormerRole, PairView, RestoreStart,
+        recovery::{RecoveryAction, RecoveryFacts, RestartNote, RestoreRecovery},
     },
     rng::Rng,
-    status::{ModuleStatus, Phase, State},
+    status::{ModuleStatus, Phase, State, WaitReason},
     time::Instant,
 };
 
@@ -28,6 +30,7 @@ use crate::{
     direct::DirectEngine,
     expect::{Condition, Property},
     fact::Fact,
+    faults::BROKEN_BY_SPLITS,
     net::{HostId, LinkProtocol},
     oracle::ObservedCluster as _,
     plan::{
@@ -45,6 +48,7 @@ const TURN: Duration = Duration::from_millis(100);
 /// The recovery looks at its notes once in this many turns.
 const RECOVERY_TURNS: u64 = 20;
 const HEALING_TURNS: u64 = 3_000;
+const PRIM: ModuleCommand = ModuleCommand::Prim { full_resync: false, force: false };
 const NEVER: SimTime = SimTime::from_millis(3_600_000);
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -63,7 +67,7 @@ pub struct RestoreFinding {
 /// What a node's console knows. The notes are durable, but the recovery is in memory.
 #[derive(Default)]
 struct SimulatedConsole {
-    restart_note: Option<u64>,
+    restart_note: Option<RestartNote>,
     /// Whether the restoring node has removed this node's note, but could not tell it yet.
     is_removal_on_its_way: bool,
     may_resume: bool,
@@ -85,6 +89,12 @@ struct RestoreRun<'a> {
     saved_at: Option<SimTime>,
     peer_acked_at: Option<SimTime>,
     has_taken_effect: bool,
+    /// Whether this node has served since the restore stopped it.
+    has_served_again: bool,
+    /// Whether an administrator has stopped the peer, and starts it only when the application runs.
+    is_peer_stopped: bool,
+    /// Whether the network was cut although there is no witness.
+    has_split: bool,
     turns: u64,
 }
 
@@ -113,11 +123,17 @@ pub fn run(seed: u64, tally: &mut RestoreTally) -> Result<(), RestoreFinding> {
         saved_at: None,
         peer_acked_at: None,
         has_taken_effect: false,
+        has_served_again: false,
+        is_peer_stopped: false,
+        has_split: false,
         turns: 0,
     };
     run.play();
     let report = run.direct.finish();
-    let Some(violation) = report.violations.first() else { return Ok(()) };
+    let is_excused = |property| run.has_split && BROKEN_BY_SPLITS.contains(&property);
+    let Some(violation) = report.violations.iter().find(|it| !is_excused(it.property)) else {
+        return Ok(());
+    };
     Err(RestoreFinding { text: violation_line(violation), timeline: timeline(&report, false) })
 }
 
@@ -136,13 +152,14 @@ impl RestoreRun<'_> {
         self.direct.end_faults();
         self.wait_until_protected();
         self.direct.client.on = false;
-        (0..RECOVERY_TURNS * 2).for_each(|_| self.turn());
+        self.pass(RECOVERY_TURNS * 2);
         self.direct.control.settled = true;
     }
 
     fn wait_until_protected(&mut self) {
         for _ in 0..HEALING_TURNS {
             self.turn();
+            self.administer();
             let conditions = [Condition::PrimaryServes, Condition::InSync];
             if self.job.is_none() && conditions.into_iter().all(|it| self.direct.holds(it)) {
                 return;
@@ -151,40 +168,96 @@ impl RestoreRun<'_> {
         self.fail("the mirror does not become protected without an administrator");
     }
 
-    /// Begins the restore on the primary, on a primary that is alone, or on the secondary.
+    /// Gives the commands that would be needed without a restore too.
+    fn administer(&mut self) {
+        let (host, peer) = (self.host, self.host.other());
+        if self.direct.holds(Condition::PrimaryServes) && self.job.is_none() {
+            if self.direct.shows(peer, State::Stop, None)
+                && std::mem::take(&mut self.is_peer_stopped)
+            {
+                self.direct.command(peer, ModuleCommand::Start);
+            }
+        } else if self.has_served_again
+            && self.direct.module(host).is_some_and(|it| it.wait == Some(WaitReason::Diverged))
+        {
+            self.direct.command(host, PRIM);
+        }
+    }
+
+    /// Begins the restore on the primary, on the secondary, or on a primary that is alone or forced.
     fn begin_restore(&mut self) {
         let primary = self.direct.primary().unwrap_or(HostId::A);
         self.host = primary;
-        match self.rng.below(4) {
+        match self.rng.below(5) {
             0 => {
                 self.direct.power_fails(primary.other());
-                (0..50).for_each(|_| self.turn());
+                self.pass(50);
                 if self.rng.below(3) == 0 {
                     // The peer is outdated when the restore finds it.
                     self.direct.command(primary, ModuleCommand::Stop);
-                    (0..20).for_each(|_| self.turn());
+                    self.pass(20);
                     self.direct.power_returns(primary.other());
-                    (0..50).for_each(|_| self.turn());
-                    self.consoles[primary.index()].restart_note = Some(0);
+                    self.pass(50);
+                    self.consoles[primary.index()].restart_note =
+                        Some(RestartNote { version: 0, role: FormerRole::Other });
                 }
             }
             1 => self.host = primary.other(),
+            2 => self.force_outdated(primary.other()),
             _ => {}
         }
         // The application may fail on the restored data.
         let fault = (ScriptKind::Start, ScriptFault::Fail, u32::from(self.rng.below(10) == 0));
         self.direct.machines[self.host.index()].os.faults.push(fault);
+        self.has_served_again = false;
         self.begin_job(RestoreStart::Requested);
     }
 
+    /// Forces `host` to be primary while its peer, which has later writes, is switched off.
+    fn force_outdated(&mut self, host: HostId) {
+        self.host = host;
+        self.direct.power_fails(host);
+        self.pass(100);
+        // Without a witness, a started peer would cause a split brain by itself.
+        self.is_peer_stopped = !self.has_witness() || self.rng.below(2) == 0;
+        if self.is_peer_stopped {
+            self.direct.command(host.other(), ModuleCommand::Stop);
+            self.pass(20);
+        }
+        self.direct.power_fails(host.other());
+        self.direct.power_returns(host);
+        self.pass(100);
+        // The command is refused while the node is asking the witness.
+        while !self.direct.shows(host, State::Alone, Some(Phase::Ready))
+            && self.turns < HEALING_TURNS
+        {
+            self.direct.command(host, PRIM);
+            self.pass(47);
+        }
+    }
+
+    fn has_witness(&self) -> bool {
+        self.direct.plan.setup.policy == Policy::Lease
+    }
+
+    fn pass(&mut self, turns: u64) {
+        (0..turns).for_each(|_| self.turn());
+    }
+
+    fn act(&mut self, action: PlanAction) {
+        let step = PlanStep { when: When::At(self.direct.now), action, line: None };
+        self.log(scenario::step_text(&step));
+        self.direct.act_now(&step.action);
+    }
+
     fn strike(&mut self) {
-        let has_witness = self.direct.plan.setup.policy == Policy::Lease;
+        let has_witness = self.has_witness();
         let hosts = [self.host, self.host, self.host.other(), HostId::W];
         let who = Selector::Host(hosts[self.rng.below(3 + u64::from(has_witness)) as usize]);
         let span = Duration::from_millis(self.rng.below(20_000));
         let back_after = (self.rng.below(3) > 0).then_some(span);
         let action = match self.rng.below(8) {
-            7 if has_witness && self.mark.is_some() => return self.force_peer(),
+            7 if self.mark.is_some() => return self.force_peer(),
             0 | 1 => PlanAction::PowerCut { who, in_write: false, back_after },
             2 => PlanAction::Crash { who, back_after },
             // Without a witness, a partition causes a split brain.
@@ -198,28 +271,46 @@ impl RestoreRun<'_> {
                 return self.end_job();
             }
         };
-        let step = PlanStep { when: When::At(self.direct.now), action, line: None };
-        self.log(scenario::step_text(&step));
-        self.direct.act_now(&step.action);
+        self.act(action);
     }
 
     /// The restoring node loses power, and an administrator continues on the peer, whatever its
-    /// data. The peer may then lose power too.
+    /// data. With a witness, the peer may then lose power too. Without one, it is cut off.
     fn force_peer(&mut self) {
         let peer = self.host.other();
         self.log(format!("an administrator continues on {peer}"));
         self.direct.power_fails(self.host);
         self.direct.power_returns(peer);
-        (0..50).for_each(|_| self.turn());
+        self.pass(50);
         if !self.direct.machines[self.host.index()].powered {
             self.saved_at = Some(self.direct.now);
-            self.direct.command(peer, ModuleCommand::Prim { full_resync: false, force: false });
+            self.direct.command(peer, PRIM);
         }
-        (0..50).for_each(|_| self.turn());
+        self.pass(50);
+        if !self.has_witness() {
+            return self.return_behind_partition();
+        }
         if self.rng.below(3) > 0 {
             self.direct.power_fails(peer);
         }
         self.direct.power_returns(self.host);
+    }
+
+    fn return_behind_partition(&mut self) {
+        let (host, peer) = (self.host, self.host.other());
+        let generation = self.direct.module(peer).and_then(|it| it.lineage.current);
+        let is_forced = self.direct.primary() == Some(peer)
+            && generation.is_some_and(|it| it.origin == Origin::Forced);
+        // The restored data may be served until the partition ends.
+        (self.saved_at, self.has_split) = (None, true);
+        self.act(PlanAction::Isolate(Selector::Host(host)));
+        self.direct.power_returns(host);
+        self.pass(600);
+        self.act(PlanAction::HealAll);
+        self.pass(200);
+        if is_forced && self.direct.primary() == Some(host) {
+            self.fail("the resumed restore replaces the peer that an administrator has forced");
+        }
     }
 
     fn log(&mut self, text: String) {
@@ -248,6 +339,10 @@ impl RestoreRun<'_> {
         self.peer_acked_at = last_ack.map(|(at, _)| at).or(self.peer_acked_at);
         self.notice_cleared_mark();
         self.continue_job();
+        let is_over = self.has_taken_effect
+            || self.job.is_none() && self.consoles[host.index()].restart_note.is_none();
+        self.has_served_again |=
+            is_over && self.direct.shows(host, State::Alone, Some(Phase::Ready));
         if self.status(host, host).and(self.status(host, peer)).is_some() {
             let console = &mut self.consoles[peer.index()];
             console.restart_note.take_if(|_| std::mem::take(&mut console.is_removal_on_its_way));

@@ -10,7 +10,7 @@ use havre_core::{
     config::module::BarrierAcknowledgement,
     effect::VolumeEvent,
     event::EventKind,
-    generation::{Generation, Origin},
+    generation::Generation,
     status::{Phase, State},
 };
 
@@ -36,7 +36,7 @@ pub(super) struct CopiesEqual {
 
 impl CopiesEqual {
     fn begins(&mut self, generation: Generation, cx: &InvariantContext<'_>) {
-        if generation.origin == Origin::Forced {
+        if generation.is_forced() {
             // By forcing a primary, the administrator has discarded the earlier acknowledged
             // writes.
             self.begun.clear();

@@ -4,7 +4,6 @@
 
 use havre_core::{
     effect::{Outcome, VolumeRequest},
-    generation::Origin,
     replication::{
         intent::DirtyRegionId,
         label::{CopyIdentity, CopyLabel, FoundLabel, NotedLabel, standing},
@@ -157,9 +156,7 @@ impl SimulatedImage {
             VolumeRequest::Prepare if is_foreign => {
                 return Err(Outcome::Foreign(format!("{:?}", self.identity())));
             }
-            VolumeRequest::Serve { generation, .. }
-                if is_foreign && generation.origin != Origin::Forced =>
-            {
+            VolumeRequest::Serve { generation, .. } if is_foreign && !generation.is_forced() => {
                 return Err(Outcome::Failed("it holds another copy".into()));
             }
             VolumeRequest::Follow { full, .. } => full || is_foreign,

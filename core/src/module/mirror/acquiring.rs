@@ -17,7 +17,6 @@ use crate::{
         runner::ModuleKind,
         sequence::{ProcedureStep, RunningProcedure},
     },
-    mutant::{self, Mutant},
     quorum::{self, QuorumRefusal, RecordedGeneration, policy::PolicyKind},
     status::{State, StateReason, WaitReason},
     time::Instant,
@@ -28,15 +27,6 @@ impl Mirror {
     pub(super) fn new_generation(&mut self, origin: Origin) -> Generation {
         let nonce = self.rng.next_u64();
         self.runner.record_writer.durable().lineage.successor(self.settings.node, nonce, origin)
-    }
-
-    /// Returns whether a promotion overrides the witness's record of which copies are up to date.
-    fn overrides_witness(&self, origin: Origin) -> bool {
-        // `decide` has compared the histories if the peer is responding.
-        let is_conditional = self.summary().is_none()
-            && self.search.requested == RequestedRole::Restored { only_if_latest: true }
-            && !mutant::active(Mutant::RestoreOverridesWitness);
-        origin == Origin::Forced && !is_conditional
     }
 
     pub(super) fn acquire(
@@ -51,7 +41,7 @@ impl Mirror {
             (generation, RequestedRole::Restored { .. }) => generation.as_restore(),
             (generation, _) => generation,
         };
-        let forced = self.overrides_witness(origin) || !self.settings.procedure_options.replicated;
+        let forced = origin == Origin::Forced || !self.settings.procedure_options.replicated;
         let verb = if origin == Origin::Forced { ModuleAction::Prim } else { ModuleAction::Alone };
         if self.search.refused.is_none() {
             self.notify(EventKind::ActionCalled { action: verb, by: by.clone() }, out);
@@ -123,7 +113,7 @@ impl Mirror {
         let missed =
             |known: RecordedGeneration| known.shared && known.generation.number >= wanted.number;
         self.settings.procedure_options.replicated
-            && !self.overrides_witness(wanted.origin)
+            && wanted.origin != Origin::Forced
             && recorded.is_some_and(missed)
     }
 
@@ -138,13 +128,13 @@ impl Mirror {
     ) -> Vec<RecordChange> {
         self.epoch = epoch;
         let record = self.runner.record_writer.durable();
-        let unforced = (generation.origin != Origin::Forced).then(|| record.lineage.clone());
+        let unforced = (!generation.is_forced()).then(|| record.lineage.clone());
         self.promotion = PromotionStage::Opening { before: unforced };
         let is_restore = generation.is_restore();
         // The witness may have recorded a generation just before this node crashed. That generation
         // is then missing from the local history. Add it, and give the new generation a higher
         // number. Restored data also succeed the peer's data, so that no split brain is reported.
-        let witnessed = recorded.filter(|_| is_restore || generation.origin != Origin::Forced);
+        let witnessed = recorded.filter(|_| is_restore || !generation.is_forced());
         let witnessed = witnessed.map(|it| it.generation);
         let heard = self.peer.summary.as_ref().and_then(|summary| summary.lineage.current);
         let heard = heard.filter(|it| is_restore && Some(*it) != witnessed);

@@ -12,7 +12,7 @@
 
 use super::{Mirror, MirrorMode, SecondaryProgress, health::AwaitedProof};
 use crate::{
-    generation::{CopyState, Generation, Lineage, Origin, Relation, compare},
+    generation::{CopyState, Generation, Lineage, Relation, compare},
     module::{procedure::GenerationStart, record::RecordChange},
     mutant::{self, Mutant},
     time::Instant,
@@ -36,7 +36,7 @@ impl Mirror {
         before: &[RecordChange],
     ) -> GenerationStart {
         let defers = self.settings.procedure_options.replicated
-            && generation.origin != Origin::Forced
+            && !generation.is_forced()
             && before.iter().all(|change| matches!(change, RecordChange::Epoch(_)))
             && self.runner.record_writer.durable().lineage.copy.is_whole()
             && self.peer_has_equal_copy()

@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     event::EventKind,
-    generation::{CopyState, Editions, Origin, Relation, compare},
+    generation::{CopyState, Editions, Relation, compare},
     ids::Seq,
     machine::Out,
     module::{
@@ -147,8 +147,7 @@ impl Mirror {
         }
         self.notify(EventKind::Warning(RESTORED.to_owned()), out);
         let own = &self.runner.record_writer.durable().lineage;
-        let forced = own.current.is_some_and(|current| current.origin == Origin::Forced)
-            && !own.peer_in_sync;
+        let forced = own.current.is_some_and(|current| current.is_forced()) && !own.peer_in_sync;
         let same = self.peer.summary.as_ref().map(|summary| compare(own, &summary.lineage));
         let reason = WaitReason::Volume(RESTORED.to_owned());
         match self.mode {
@@ -156,9 +155,7 @@ impl Mirror {
                 let data = FollowingProgress::Detached;
                 self.transition(now, MirrorMode::Secondary { data }, reason.into(), out);
             }
-            MirrorMode::Acquiring { from, generation, .. }
-                if generation.origin != Origin::Forced =>
-            {
+            MirrorMode::Acquiring { from, generation, .. } if !generation.is_forced() => {
                 out.push(MirrorAction::Quorum(crate::quorum::QuorumInput::Release));
                 self.give_up(now, from, reason, out);
             }

@@ -6,7 +6,7 @@ use std::{io, path::Path};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use havre_core::{
-    generation::{Generation, Origin},
+    generation::Generation,
     replication::{intent::DirtyRegionId, label::CopyIdentity},
 };
 use havre_replication::{
@@ -58,7 +58,7 @@ impl ModuleDisks {
                 bail!("there is no disk in {} yet: {}", path.display(), settings.how_to_make());
             };
             match foreign {
-                Some(text) if generation.origin != Origin::Forced => bail!(text),
+                Some(text) if !generation.is_forced() => bail!(text),
                 foreign => disks.add(image, foreign)?,
             }
         }

@@ -6,17 +6,20 @@ use std::{
     path::PathBuf,
     sync::{
         Arc, Mutex,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
         mpsc::Sender,
     },
     task::Waker,
+    time::{Duration, Instant},
 };
 
 use havre_replication::{
     files::directories::ReplicatedDirectories,
     frozen::{
-        changes::FrozenChanges,
+        changes::{ENTRY_WORK_BYTES, FrozenChanges},
         folder::{self, FrozenCopy},
+        pace::CopyPace,
+        refresh::PassUrgency,
     },
     fs::FileHandle,
 };
@@ -27,14 +30,15 @@ use super::{
 };
 use crate::network::cluster::random;
 
-/// The free space is checked after this much work. Each entry counts as [`ENTRY_BYTES`].
+/// The free space is checked after this much work.
 const UNCHECKED_BYTES_MAX: u64 = 2 << 20;
-const ENTRY_BYTES: u64 = 4096;
+/// A resting pass checks this often whether it must continue or end.
+const REST_STEP: Duration = Duration::from_millis(10);
 
 pub(super) enum FrozenJob {
     Pass {
         changes: FrozenChanges,
-        is_first: bool,
+        urgency: PassUrgency,
     },
     Seal,
     Remove,
@@ -45,6 +49,8 @@ pub(super) enum FrozenJob {
 pub(super) struct FrozenWorker {
     pub(super) directories: Vec<PathBuf>,
     pub(super) is_cancelled: AtomicBool,
+    /// See [`FrozenChanges::backlog_bytes`].
+    pub(super) backlog_bytes: AtomicU64,
     places: ReplicatedDirectories,
     copy: Mutex<FrozenCopy>,
     desk: Arc<FrozenDesk>,
@@ -55,7 +61,8 @@ impl FrozenWorker {
     pub(super) fn new(setup: FrozenSetup<'_>, desk: Arc<FrozenDesk>) -> Self {
         let FrozenSetup { directories, places, waker, .. } = setup;
         let copy = Mutex::new(FrozenCopy::new(places.clone()));
-        Self { directories, is_cancelled: false.into(), places, copy, desk, waker }
+        let (is_cancelled, backlog_bytes) = Default::default();
+        Self { directories, is_cancelled, backlog_bytes, places, copy, desk, waker }
     }
 
     /// Returns a directory that has a frozen copy and less free space than this share of its
@@ -81,34 +88,51 @@ impl FrozenWorker {
         }
     }
 
+    fn check_cancellation(&self) -> io::Result<()> {
+        match self.is_cancelled.load(Ordering::Acquire) {
+            true => Err(ErrorKind::Interrupted.into()),
+            false => Ok(()),
+        }
+    }
+
+    fn check_room(&self) -> io::Result<()> {
+        let Some(full) = self.short_of_room(200) else { return Ok(()) };
+        Err(io::Error::new(ErrorKind::StorageFull, format!("{} is nearly full", full.display())))
+    }
+
+    fn pass(
+        &self,
+        copy: &mut FrozenCopy,
+        changes: FrozenChanges,
+        urgency: PassUrgency,
+    ) -> io::Result<()> {
+        #[cfg(target_os = "linux")]
+        if urgency == PassUrgency::First {
+            let _ = rustix::process::nice(10);
+        }
+        let (begun, mut pace, mut checked_bytes) = (Instant::now(), CopyPace::default(), 0);
+        copy.copy(changes, &mut |written_bytes| {
+            self.desk.copied_bytes.fetch_add(written_bytes, Ordering::Relaxed);
+            pace.copied_bytes += written_bytes.max(ENTRY_WORK_BYTES);
+            if pace.copied_bytes - checked_bytes > UNCHECKED_BYTES_MAX {
+                checked_bytes = pace.copied_bytes;
+                self.check_room()?;
+            }
+            while urgency != PassUrgency::Urgent
+                && pace.rests(begun.elapsed(), self.backlog_bytes.load(Ordering::Relaxed))
+            {
+                std::thread::sleep(REST_STEP);
+                self.check_cancellation().and_then(|()| self.check_room())?;
+            }
+            self.check_cancellation()
+        })
+    }
+
     fn perform(&self, job: FrozenJob) -> io::Result<u64> {
         let (_disk, mut copy) = (lock(&self.desk.disk), lock(&self.copy));
-        let mut unchecked_bytes = 0;
-        let mut progress = |written_bytes: u64| {
-            self.desk.copied_bytes.fetch_add(written_bytes, Ordering::Relaxed);
-            unchecked_bytes += written_bytes.max(ENTRY_BYTES);
-            if self.is_cancelled.load(Ordering::Acquire) {
-                return Err(ErrorKind::Interrupted.into());
-            }
-            if unchecked_bytes > UNCHECKED_BYTES_MAX {
-                unchecked_bytes = 0;
-                if let Some(full) = self.short_of_room(200) {
-                    let text = format!("{} is nearly full", full.display());
-                    return Err(io::Error::new(ErrorKind::StorageFull, text));
-                }
-            }
-            Ok(())
-        };
-        let done = progress(0).and_then(|()| match job {
-            FrozenJob::Pass { changes, is_first } => {
-                // The first pass may be long, and nothing waits for it.
-                #[cfg(target_os = "linux")]
-                if is_first {
-                    let _ = rustix::process::nice(10);
-                }
-                #[cfg(not(target_os = "linux"))]
-                let _ = is_first;
-                copy.copy(changes, &mut progress).map(|()| 0)
+        let done = self.check_cancellation().and_then(|()| match job {
+            FrozenJob::Pass { changes, urgency } => {
+                self.pass(&mut copy, changes, urgency).map(|()| 0)
             }
             FrozenJob::Seal => {
                 // JSON numbers are exact only up to 53 bits.

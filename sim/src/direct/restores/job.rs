@@ -6,7 +6,9 @@
 
 use havre_core::{
     effect::ModuleCommand,
-    restoration::{PairView, RestoreAction, RestoreSequence, RestoreSide, RestoreStart},
+    restoration::{
+        PairView, RestoreAction, RestoreSequence, RestoreSide, RestoreStart, recovery::RestartNote,
+    },
     status::State,
 };
 
@@ -84,9 +86,10 @@ impl RestoreRun<'_> {
     fn carry_out(&mut self, action: RestoreAction) -> Option<()> {
         let (own, now) = (self.host.index(), self.now());
         match action {
-            RestoreAction::NoteRestart(side) => {
+            RestoreAction::NoteRestart(side, role) => {
+                let note = RestartNote { version: self.turns, role };
                 let console = &mut self.consoles[self.reach(side)?.index()];
-                (console.restart_note, console.is_removal_on_its_way) = (Some(self.turns), false);
+                (console.restart_note, console.is_removal_on_its_way) = (Some(note), false);
             }
             RestoreAction::ForgetRestart(RestoreSide::Own) => {
                 self.consoles[own].restart_note = None

@@ -4,7 +4,7 @@
 use havre_core::{
     config::module::ReplicatedConfig,
     effect::{Outcome, VolumeEvent},
-    generation::{Generation, Origin},
+    generation::Generation,
     replication::intent::DirtyRegionId,
 };
 use havre_replication::{files::dirty_set::DirtySet, frozen::restore::RestoreMark};
@@ -178,7 +178,7 @@ impl VolumeThread {
             mixture.map_or(Ok(()), |(_, text)| Err(VolumeError::Label(text)))
         });
         let foreign = match looked.and_then(|()| self.inspect_directories()) {
-            Ok(Some(text)) if generation.origin != Origin::Forced => Err(VolumeError::Label(text)),
+            Ok(Some(text)) if !generation.is_forced() => Err(VolumeError::Label(text)),
             other => other,
         };
         let mut held_mounts = self.settings.rfs.directories.iter().filter(|it| !bare.contains(it));
