@@ -193,7 +193,9 @@ impl Lineage {
         self
     }
 
-    /// Returns whether the histories have diverged, and only this one was forced since then.
+    /// Returns whether the histories have diverged, and only this one was forced since then. With a
+    /// witness, the other copy then holds only writes that the administrator has given up. Without
+    /// one, the other node may have served since.
     pub(crate) fn is_chosen_over(&self, other: &Self) -> bool {
         let was_forced = |one: &Self, other: &Self| {
             let history = one.current.iter().chain(&one.ancestors);

@@ -199,7 +199,7 @@ mutants! {
     RestoreNeverGivenUp,
     /// A restore lets the peer discard its former data, although they differ from the saved data.
     RestoreDiscardsUnsaved,
-    /// After an interrupted restore, a forced primary gives way to the data that it has replaced.
+    /// A forced primary that was stopped, as by a restore, no longer wins over its former peer.
     RestoreForgetsChoice,
 }
 

@@ -12,8 +12,6 @@ pub mod recovery;
 
 use std::{collections::VecDeque, time::Duration};
 
-use serde::{Deserialize, Serialize};
-
 use crate::{
     effect::ModuleCommand,
     generation::{Generation, Relation, compare},
@@ -34,13 +32,6 @@ const FOLLOWING_LIMIT: Duration = Duration::from_mins(1);
 pub enum RestoreSide {
     Own,
     Peer,
-}
-
-/// What a node was when a restore stopped it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum FormerRole {
-    Primary,
-    Other,
 }
 
 /// Where a restore begins.
@@ -65,7 +56,7 @@ pub struct PairView<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RestoreAction {
     /// Note durably, on that node too, that the module must start there if the job ends.
-    NoteRestart(RestoreSide, FormerRole),
+    NoteRestart(RestoreSide),
     ForgetRestart(RestoreSide),
     /// Give a command, and call [`RestoreSequence::accepted`] unless it is refused.
     Give(RestoreSide, ModuleCommand),
@@ -186,9 +177,14 @@ impl<'a> PairView<'a> {
             && !mutant::active(Mutant::RestoreNeverGivenUp)
     }
 
-    /// Returns whether an administrator has forced this node in spite of the peer's data.
-    fn is_own_chosen(self) -> bool {
-        self.peer.is_some_and(|peer| self.own.lineage.is_chosen_over(&peer.lineage))
+    fn has_witness(self) -> bool {
+        self.own.safeguards.iter().any(|it| it.arbiter == Arbiter::Witness)
+    }
+
+    /// Returns whether the peer's data take precedence over those that a restore has replaced.
+    fn is_superseded(self) -> bool {
+        let is_own_chosen = |peer: &ModuleStatus| self.own.lineage.is_chosen_over(&peer.lineage);
+        self.has_diverged() && !(self.has_witness() && self.peer.is_some_and(is_own_chosen))
     }
 
     fn is_idle(self) -> bool {
@@ -230,9 +226,7 @@ impl RestoreSequence {
             _ if self.is_suspended(pair.own) => RestoreAction::End(RestoreEnd::Suspended),
             // This node would otherwise protect its former data, which the restore has replaced.
             RestoreStage::Beginning | RestoreStage::Replaced
-                if self.start != RestoreStart::Requested
-                    && pair.has_diverged()
-                    && !pair.is_own_chosen() =>
+                if self.start != RestoreStart::Requested && pair.is_superseded() =>
             {
                 self.due.push_back(RestoreAction::End(RestoreEnd::Superseded));
                 RestoreAction::Give(RestoreSide::Own, ModuleCommand::Second { full_resync: true })
@@ -300,7 +294,7 @@ impl RestoreSequence {
             // A resumed restore leaves the peer alone, because it may be about to serve.
             peer => self.has_peer = is_requested && peer.is_some(),
         }
-        // Once stopped, this node could not start again without an administrator's choice.
+        // Once stopped, this node might not start again without an administrator's choice.
         if is_primary(pair.own.state) && pair.has_diverged() {
             return RestoreAction::End(RestoreEnd::PeerDiverged);
         }
@@ -309,12 +303,8 @@ impl RestoreSequence {
         let mut sides = vec![RestoreSide::Own];
         sides.extend(self.has_peer.then_some(RestoreSide::Peer));
         sides.retain(|side| pair.of(*side).is_some_and(|status| !is_stopped(status)));
-        let role = |side| match pair.of(side).is_some_and(|status| is_primary(status.state)) {
-            true => FormerRole::Primary,
-            false => FormerRole::Other,
-        };
-        sides.sort_by_key(|side| role(*side) != FormerRole::Primary);
-        self.due.extend(sides.iter().map(|side| RestoreAction::NoteRestart(*side, role(*side))));
+        sides.sort_by_key(|side| !pair.of(*side).is_some_and(|status| is_primary(status.state)));
+        self.due.extend(sides.iter().copied().map(RestoreAction::NoteRestart));
         self.to_stop.extend(sides);
         self.enter(now, RestoreStage::Stopping);
         self.next(now, pair)
@@ -347,10 +337,9 @@ impl RestoreSequence {
             return RestoreAction::End(RestoreEnd::StartedMeanwhile);
         }
         // With a witness, a peer that is cut off from now on starts the application by itself.
-        let has_witness = pair.own.safeguards.iter().any(|it| it.arbiter == Arbiter::Witness);
         self.peer_generation = pair.peer_generation();
         self.only_if_latest |=
-            self.has_peer && has_witness && pair.own.up_to_date && !pair.has_diverged();
+            self.has_peer && pair.has_witness() && pair.own.up_to_date && !pair.has_diverged();
         // Even an outdated peer may have the only copy of data that an earlier restore has undone.
         let is_equal = |peer: &ModuleStatus| {
             peer.up_to_date && compare(&pair.own.lineage, &peer.lineage) == Relation::Same

@@ -266,8 +266,8 @@ impl RunningRestore<'_> {
             RestoreSide::Peer => self.peer_name.clone(),
         };
         match action {
-            RestoreAction::NoteRestart(side, role) => {
-                self.keeper.store(RestoreNote::Restart(node(side), role))?;
+            RestoreAction::NoteRestart(side) => {
+                self.keeper.store(RestoreNote::Restart(node(side)))?;
                 progress(format!("{name} is being stopped."));
             }
             RestoreAction::ForgetRestart(side) => {

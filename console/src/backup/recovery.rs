@@ -9,8 +9,8 @@ use std::{collections::BTreeMap, sync::Arc};
 use anyhow::{Context as _, Result};
 use havre_core::{
     restoration::{
-        FormerRole, PairView,
-        recovery::{RecoveryAction, RecoveryFacts, RestartNote, RestoreRecovery},
+        PairView,
+        recovery::{RecoveryAction, RecoveryFacts, RestoreRecovery},
     },
     time::Instant,
 };
@@ -32,7 +32,7 @@ pub const PROMISE: &str = "Unless the module already runs on the restored data, 
 #[derive(Debug, Serialize, Deserialize)]
 pub enum RestoreNote {
     /// The module must start on the node with this name if the job ends.
-    Restart(String, FormerRole),
+    Restart(String),
     NoRestart(String),
     /// The job that resumes the restore on this node, if there is anything to resume.
     Resumption(Option<Box<BackupRequest>>),
@@ -41,9 +41,9 @@ pub enum RestoreNote {
 pub(super) async fn store(console: &Console, module: &str, note: RestoreNote) -> Result<()> {
     let (shared, own) = (&console.shared, console.own_name());
     let removed = match note {
-        RestoreNote::Restart(node, role) => {
+        RestoreNote::Restart(node) => {
             let failure = || format!("{node} cannot record the restore, so nothing was changed");
-            shared.set(&format!("{RESTART}/{node}/{module}"), &role).await.with_context(failure)?;
+            shared.set(&format!("{RESTART}/{node}/{module}"), &true).await.with_context(failure)?;
             // The other node needs its note at once, because this node may fail at any time.
             if node != own {
                 exchange::with(console, &node).await.with_context(failure)?;
@@ -128,8 +128,8 @@ async fn advance(
         is_job_running: job.ok().map(|job| job.is_some_and(|it| it.running)),
         restart_note: console
             .shared
-            .get(&restart)
-            .map(|role| RestartNote { version: console.shared.version(&restart), role }),
+            .get::<bool>(&restart)
+            .map(|_| console.shared.version(&restart)),
         may_resume: request.is_some(),
     };
     match (recovery.next(now, facts), request) {

@@ -209,9 +209,23 @@ fn choose_primary(view: &RoleFacts<'_>, summary: &MirrorSummary) -> PrimaryChoic
         Relation::Diverged | Relation::Unrelated => match (mine, theirs) {
             (true, false) => PrimaryChoice::Mine,
             (false, true) => PrimaryChoice::Theirs,
+            (true, true) if is_chosen(view.lineage, &summary.lineage, view.policy) => {
+                PrimaryChoice::Mine
+            }
+            // An administrator who has stopped the forced node may want to choose again.
+            (true, true)
+                if summary.started && is_chosen(&summary.lineage, view.lineage, view.policy) =>
+            {
+                PrimaryChoice::Theirs
+            }
             _ => PrimaryChoice::Nobody(WaitReason::Diverged),
         },
     }
+}
+
+/// Returns whether an administrator's earlier `prim` still decides between two diverged copies.
+pub(super) fn is_chosen(one: &Lineage, other: &Lineage, policy: PolicyKind) -> bool {
+    policy == PolicyKind::Lease && usable(one) && one.is_chosen_over(other)
 }
 
 /// Chooses between two equal copies. A started node wins over a stopped node. If both nodes are
@@ -291,7 +305,7 @@ fn was_latest(own: &Lineage, peer: Option<&Lineage>, policy: PolicyKind) -> bool
     match peer.map(|peer| compare(own, peer)) {
         Some(Relation::Same | Relation::LocalNewer | Relation::BothBlank) => true,
         Some(Relation::Diverged | Relation::Unrelated) => {
-            usable(own) && peer.is_some_and(|peer| !usable(peer) || own.is_chosen_over(peer))
+            usable(own) && peer.is_some_and(|peer| !usable(peer) || is_chosen(own, peer, policy))
         }
         Some(Relation::RemoteNewer) => false,
         None => usable(own) && (!own.peer_in_sync || policy == PolicyKind::Lease),
@@ -412,6 +426,7 @@ mod tests {
         let mut diverged = lineage(&[Origin::Forced, Origin::Forced]);
         assert!(!was_latest(&continued, Some(&diverged), PolicyKind::Lease));
         assert!(was_latest(&diverged, Some(&continued), PolicyKind::Lease));
+        assert!(!was_latest(&diverged, Some(&continued), PolicyKind::None));
         let forced_too = lineage(&[Origin::Forced, Origin::Failover, Origin::Forced]);
         assert!(!was_latest(&diverged, Some(&forced_too), PolicyKind::Lease));
         diverged.copy = CopyState::Inconsistent;

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use super::{FormerRole, PairView, is_primary};
+use super::{PairView, is_primary};
 use crate::{
     effect::ModuleCommand,
     mutant::{self, Mutant},
@@ -19,20 +19,14 @@ const FIRST_PAUSE: Duration = Duration::from_secs(10);
 /// The pause after a resumption, which may have failed because the repository is unreachable.
 const RETRY_PAUSE: Duration = Duration::from_secs(30);
 
-/// The note that the module must start on this node.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct RestartNote {
-    pub version: u64,
-    pub role: FormerRole,
-}
-
 /// What a node knows about the last restore.
 #[derive(Debug, Clone, Copy)]
 pub struct RecoveryFacts<'a> {
     pub pair: PairView<'a>,
     /// Whether the job is running, or `None` if its node does not respond.
     pub is_job_running: Option<bool>,
-    pub restart_note: Option<RestartNote>,
+    /// The version of the note that the module must start on this node, if there is one.
+    pub restart_note: Option<u64>,
     /// Whether the restore has noted that it replaces the files on this node.
     pub may_resume: bool,
 }
@@ -50,7 +44,7 @@ pub enum RecoveryAction {
 #[derive(Debug, Clone, Default)]
 pub struct RestoreRecovery {
     /// The note for which the module was started. That is done once, because the start may fail.
-    started_for: Option<RestartNote>,
+    started_for: Option<u64>,
     resumes_at: Option<Instant>,
     has_resumed: bool,
 }
@@ -67,8 +61,16 @@ impl RestoreRecovery {
         if own.phase == Phase::Transient {
             return None;
         }
-        if let Some(note) = facts.restart_note {
-            return self.restart(note, facts.pair);
+        if facts.restart_note.is_some() {
+            let command = match own.state {
+                _ if self.started_for == facts.restart_note => None,
+                State::Stop => Some(ModuleCommand::Start),
+                // A waiting module may still carry out the restore's last command later.
+                State::Wait => Some(ModuleCommand::StopStart),
+                _ => None,
+            };
+            self.started_for = facts.restart_note;
+            return Some(command.map_or(RecoveryAction::ForgetRestart, RecoveryAction::Give));
         }
         if !facts.may_resume {
             return None;
@@ -91,27 +93,5 @@ impl RestoreRecovery {
         }
         (self.resumes_at, self.has_resumed) = (None, true);
         Some(RecoveryAction::Resume)
-    }
-
-    fn restart(&mut self, note: RestartNote, pair: PairView<'_>) -> Option<RecoveryAction> {
-        let is_new = self.started_for.replace(note) != Some(note);
-        let was_primary = note.role == FormerRole::Primary && pair.own.up_to_date;
-        let command = match pair.own.state {
-            State::Stop if is_new => ModuleCommand::Start,
-            // A waiting module may still carry out the restore's last command later.
-            State::Wait if is_new => ModuleCommand::StopStart,
-            // The peer may yet return with the data that a forced primary has replaced. It would
-            // have followed this node if the restore had not stopped the application.
-            State::Wait if was_primary && pair.peer.is_none() => return None,
-            State::Wait
-                if was_primary
-                    && pair.is_own_chosen()
-                    && pair.own.wait == Some(WaitReason::Diverged) =>
-            {
-                ModuleCommand::Prim { full_resync: false, force: false }
-            }
-            _ => return Some(RecoveryAction::ForgetRestart),
-        };
-        Some(RecoveryAction::Give(command))
     }
 }

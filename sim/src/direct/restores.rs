@@ -17,11 +17,11 @@ use havre_core::{
     effect::ModuleCommand,
     generation::Origin,
     restoration::{
-        FormerRole, PairView, RestoreStart,
-        recovery::{RecoveryAction, RecoveryFacts, RestartNote, RestoreRecovery},
+        PairView, RestoreStart,
+        recovery::{RecoveryAction, RecoveryFacts, RestoreRecovery},
     },
     rng::Rng,
-    status::{ModuleStatus, Phase, State, WaitReason},
+    status::{ModuleStatus, Phase, State},
     time::Instant,
 };
 
@@ -67,7 +67,7 @@ pub struct RestoreFinding {
 /// What a node's console knows. The notes are durable, but the recovery is in memory.
 #[derive(Default)]
 struct SimulatedConsole {
-    restart_note: Option<RestartNote>,
+    restart_note: Option<u64>,
     /// Whether the restoring node has removed this node's note, but could not tell it yet.
     is_removal_on_its_way: bool,
     may_resume: bool,
@@ -89,8 +89,6 @@ struct RestoreRun<'a> {
     saved_at: Option<SimTime>,
     peer_acked_at: Option<SimTime>,
     has_taken_effect: bool,
-    /// Whether this node has served since the restore stopped it.
-    has_served_again: bool,
     /// Whether an administrator has stopped the peer, and starts it only when the application runs.
     is_peer_stopped: bool,
     /// Whether the network was cut although there is no witness.
@@ -123,7 +121,6 @@ pub fn run(seed: u64, tally: &mut RestoreTally) -> Result<(), RestoreFinding> {
         saved_at: None,
         peer_acked_at: None,
         has_taken_effect: false,
-        has_served_again: false,
         is_peer_stopped: false,
         has_split: false,
         turns: 0,
@@ -159,7 +156,7 @@ impl RestoreRun<'_> {
     fn wait_until_protected(&mut self) {
         for _ in 0..HEALING_TURNS {
             self.turn();
-            self.administer();
+            self.start_stopped_peer();
             let conditions = [Condition::PrimaryServes, Condition::InSync];
             if self.job.is_none() && conditions.into_iter().all(|it| self.direct.holds(it)) {
                 return;
@@ -168,19 +165,13 @@ impl RestoreRun<'_> {
         self.fail("the mirror does not become protected without an administrator");
     }
 
-    /// Gives the commands that would be needed without a restore too.
-    fn administer(&mut self) {
-        let (host, peer) = (self.host, self.host.other());
-        if self.direct.holds(Condition::PrimaryServes) && self.job.is_none() {
-            if self.direct.shows(peer, State::Stop, None)
-                && std::mem::take(&mut self.is_peer_stopped)
-            {
-                self.direct.command(peer, ModuleCommand::Start);
-            }
-        } else if self.has_served_again
-            && self.direct.module(host).is_some_and(|it| it.wait == Some(WaitReason::Diverged))
-        {
-            self.direct.command(host, PRIM);
+    fn start_stopped_peer(&mut self) {
+        let peer = self.host.other();
+        let is_due = self.job.is_none()
+            && self.direct.holds(Condition::PrimaryServes)
+            && self.direct.shows(peer, State::Stop, None);
+        if is_due && std::mem::take(&mut self.is_peer_stopped) {
+            self.direct.command(peer, ModuleCommand::Start);
         }
     }
 
@@ -198,18 +189,17 @@ impl RestoreRun<'_> {
                     self.pass(20);
                     self.direct.power_returns(primary.other());
                     self.pass(50);
-                    self.consoles[primary.index()].restart_note =
-                        Some(RestartNote { version: 0, role: FormerRole::Other });
+                    self.consoles[primary.index()].restart_note = Some(0);
                 }
             }
             1 => self.host = primary.other(),
-            2 => self.force_outdated(primary.other()),
+            // Without a witness, an administrator has to choose between diverged copies.
+            2 if self.has_witness() => self.force_outdated(primary.other()),
             _ => {}
         }
         // The application may fail on the restored data.
         let fault = (ScriptKind::Start, ScriptFault::Fail, u32::from(self.rng.below(10) == 0));
         self.direct.machines[self.host.index()].os.faults.push(fault);
-        self.has_served_again = false;
         self.begin_job(RestoreStart::Requested);
     }
 
@@ -218,8 +208,7 @@ impl RestoreRun<'_> {
         self.host = host;
         self.direct.power_fails(host);
         self.pass(100);
-        // Without a witness, a started peer would cause a split brain by itself.
-        self.is_peer_stopped = !self.has_witness() || self.rng.below(2) == 0;
+        self.is_peer_stopped = self.rng.below(2) == 0;
         if self.is_peer_stopped {
             self.direct.command(host.other(), ModuleCommand::Stop);
             self.pass(20);
@@ -339,10 +328,6 @@ impl RestoreRun<'_> {
         self.peer_acked_at = last_ack.map(|(at, _)| at).or(self.peer_acked_at);
         self.notice_cleared_mark();
         self.continue_job();
-        let is_over = self.has_taken_effect
-            || self.job.is_none() && self.consoles[host.index()].restart_note.is_none();
-        self.has_served_again |=
-            is_over && self.direct.shows(host, State::Alone, Some(Phase::Ready));
         if self.status(host, host).and(self.status(host, peer)).is_some() {
             let console = &mut self.consoles[peer.index()];
             console.restart_note.take_if(|_| std::mem::take(&mut console.is_removal_on_its_way));

@@ -6,9 +6,7 @@
 
 use havre_core::{
     effect::ModuleCommand,
-    restoration::{
-        PairView, RestoreAction, RestoreSequence, RestoreSide, RestoreStart, recovery::RestartNote,
-    },
+    restoration::{PairView, RestoreAction, RestoreSequence, RestoreSide, RestoreStart},
     status::State,
 };
 
@@ -86,10 +84,9 @@ impl RestoreRun<'_> {
     fn carry_out(&mut self, action: RestoreAction) -> Option<()> {
         let (own, now) = (self.host.index(), self.now());
         match action {
-            RestoreAction::NoteRestart(side, role) => {
-                let note = RestartNote { version: self.turns, role };
+            RestoreAction::NoteRestart(side) => {
                 let console = &mut self.consoles[self.reach(side)?.index()];
-                (console.restart_note, console.is_removal_on_its_way) = (Some(note), false);
+                (console.restart_note, console.is_removal_on_its_way) = (Some(self.turns), false);
             }
             RestoreAction::ForgetRestart(RestoreSide::Own) => {
                 self.consoles[own].restart_note = None
