@@ -275,7 +275,11 @@ impl RunningRestore<'_> {
             }
             RestoreAction::Prepare { is_peer_equal } => {
                 if pair.peer.is_none() {
-                    step(format!("{} is not responding, so it is left out.", self.peer_name));
+                    step(format!(
+                        "{} is not responding, so it is left out. It quarantines its files when \
+                         it follows the restored data.",
+                        self.peer_name
+                    ));
                 }
                 self.lock = Some(restoring::lock(&module.notes)?);
                 step(format!("{name} is stopped."));
@@ -376,8 +380,10 @@ impl RunningRestore<'_> {
             ),
             RestoreEnd::NoEffect => bail!(
                 "the restore has had NO EFFECT so far, because this node has not become primary \
-                 ({}). If {peer} has run {name} meanwhile, its data stay: repeat the restore when \
-                 both nodes are connected. Otherwise remove the cause, and start the module",
+                 ({}). If {peer} has run {name} meanwhile, its data stay and replace this node's, \
+                 whose former data are in the point {BEFORE_RESTORE} if they were saved: repeat the \
+                 restore when both nodes are connected. Otherwise remove the cause, and start the \
+                 module",
                 trouble(pair.own)
             ),
         }

@@ -10,7 +10,7 @@ use std::{
 
 use havre_core::{
     status::NodeStatus,
-    verdict::{NodeStatement, Verdict},
+    verdict::{DataChoice, NodeStatement, Verdict, VerdictCause},
 };
 use havre_runtime::packages::InstalledModule;
 
@@ -115,7 +115,15 @@ impl ClusterStatusDraft {
             }
         }
         let module = |(name, members): (&str, BTreeSet<&str>)| {
-            let verdict = Verdict::of(name, &statements);
+            let mut verdict = Verdict::of(name, &statements);
+            let restores = |it: &NodeAnswer| it.snapshot.restores.iter().any(|it| it == name);
+            // The restore ends a split brain, and a choice of data would defeat it.
+            if let Some(node) = nodes.iter().find(|node| node.current().is_some_and(restores))
+                && verdict.serving.is_empty()
+                && verdict.choice.take() == Some(DataChoice::Diverged)
+            {
+                verdict.cause = VerdictCause::Changing { node: node.name.clone() };
+            }
             let before = self.cluster_status.module(name);
             let same = before.filter(|before| before.verdict.protection == verdict.protection);
             let members = nodes.iter().filter(|node| members.contains(node.name.as_str()));
