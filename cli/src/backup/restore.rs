@@ -381,9 +381,9 @@ impl RunningRestore<'_> {
             RestoreEnd::NoEffect => bail!(
                 "the restore has had NO EFFECT so far, because this node has not become primary \
                  ({}). If {peer} has run {name} meanwhile, its data stay and replace this node's, \
-                 whose former data are in the point {BEFORE_RESTORE} if they were saved: repeat the \
-                 restore when both nodes are connected. Otherwise remove the cause, and start the \
-                 module",
+                 whose former data are in the point {BEFORE_RESTORE} if they were saved: repeat \
+                 the restore when both nodes are connected. Otherwise remove the cause, and start \
+                 the module",
                 trouble(pair.own)
             ),
         }

@@ -7,7 +7,7 @@ const SLICE: Duration = Duration::from_millis(2);
 /// A rest lasts this many times as long as the work before it.
 const REST_FACTOR: u32 = 39;
 /// A pass that has lasted this long rests no more, because the restore point is overdue.
-const PATIENCE: Duration = Duration::from_mins(5);
+const RESTING_MAX: Duration = Duration::from_mins(5);
 
 /// The pace of one pass. All times count from its beginning.
 #[derive(Debug, Clone, Default)]
@@ -28,7 +28,7 @@ impl CopyPace {
                 return false;
             }
             let is_busy = std::mem::replace(&mut self.seen_bytes, backlog_bytes) != backlog_bytes;
-            self.rests_until = is_busy.then(|| (now + worked * REST_FACTOR).min(PATIENCE));
+            self.rests_until = is_busy.then(|| (now + worked * REST_FACTOR).min(RESTING_MAX));
         }
         // If each pass is twice as large as the next, the rests at most double the age of a point.
         let is_ahead = backlog_bytes <= self.copied_bytes / 2;

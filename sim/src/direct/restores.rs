@@ -175,7 +175,7 @@ impl RestoreRun<'_> {
         }
     }
 
-    /// Begins the restore on the primary, on the secondary, or on a primary that is alone or forced.
+    /// Begins the restore on the secondary, or on the primary, which may be alone or forced.
     fn begin_restore(&mut self) {
         let primary = self.direct.primary().unwrap_or(HostId::A);
         self.host = primary;
