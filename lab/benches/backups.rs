@@ -1,7 +1,8 @@
 //! Measures what a refresh of the frozen copy costs: for PostgreSQL under `pgbench`, after 100 MB
 //! have changed in a sparse file of 100 GB, and after 100 MB have changed among a million files.
 //!
-//! `cargo bench --bench backups [-- pgbench sparse files]`. `HAVRE_PROGRAM` names another build.
+//! `cargo bench --bench backups [-- none second sparse files]`. The first two parts run `pgbench`
+//! with that value of `async`. `HAVRE_PROGRAM` names another build.
 
 use std::{
     fs,
@@ -12,10 +13,12 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use havre_core::{effect::ModuleCommand, rng::mix, status::State};
+use havre_core::{
+    config::module::BarrierAcknowledgement, effect::ModuleCommand, rng::mix, status::State,
+};
 use havre_lab::{
     demo::{self, PORT, application::Application, postgresql::PostgreSql, workload::Workload},
-    machines::pair::{LaboratoryPair, PairSpec},
+    machines::pair::{LaboratoryPair, PairSetup, PairSpec},
 };
 
 const ROUNDS: usize = 40;
@@ -27,12 +30,13 @@ fn main() -> Result<()> {
     let program = std::env::var_os("HAVRE_PROGRAM").unwrap_or(env!("CARGO_BIN_EXE_havre").into());
     let program = PathBuf::from(program).canonicalize()?;
     ensure!(rustix::process::geteuid().is_root(), "the benchmark needs root");
-    for part in ["pgbench", "sparse", "files"] {
+    for part in ["none", "second", "sparse", "files"] {
         if parts.is_empty() || parts.iter().any(|it| it == part) {
             let directory = tempfile::tempdir()?;
             fs::set_permissions(directory.path(), fs::Permissions::from_mode(0o755))?;
             match part {
-                "pgbench" => database(directory.path(), &program)?,
+                "none" => database(directory.path(), &program, BarrierAcknowledgement::Durable)?,
+                "second" => database(directory.path(), &program, BarrierAcknowledgement::Received)?,
                 _ => changes(directory.path(), &program, part == "sparse")?,
             }
         }
@@ -59,12 +63,13 @@ fn median(mut values: Vec<f64>) -> f64 {
     values[values.len() / 2]
 }
 
-fn database(directory: &Path, program: &Path) -> Result<()> {
+fn database(directory: &Path, program: &Path, contract: BarrierAcknowledgement) -> Result<()> {
     let server = PostgreSql::installed().context("PostgreSQL is not installed")?;
     let application = Application::PostgreSql(server.clone());
     let spec =
         PairSpec { timeout: Duration::from_secs(5), ..application.spec(directory, program)? };
-    let mut pair = LaboratoryPair::build(directory, program, spec)?;
+    let setup = PairSetup { contract, ..PairSetup::default() };
+    let mut pair = LaboratoryPair::build_on(setup, directory, program, spec)?;
     application.prepare(&pair.disk(0))?;
     pair.start_all()?;
     let address = pair.virtual_address();
@@ -107,7 +112,7 @@ fn database(directory: &Path, program: &Path) -> Result<()> {
         count as f64 / windows.iter().map(|it| it.end - it.start).sum::<f64>()
     });
     println!(
-        "pgbench: {with:.0} tps during {ROUNDS} refreshes, and {without:.0} tps between them \
+        "pgbench, {contract:?}: {with:.0} tps during {ROUNDS} refreshes, and {without:.0} tps between them \
          ({:.2}); a refresh takes {time:.2} s; longest pause between two commits {:.0} ms with a \
          refresh, {:.0} ms without",
         with / without,
