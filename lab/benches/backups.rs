@@ -112,9 +112,9 @@ fn database(directory: &Path, program: &Path, contract: BarrierAcknowledgement) 
         count as f64 / windows.iter().map(|it| it.end - it.start).sum::<f64>()
     });
     println!(
-        "pgbench, {contract:?}: {with:.0} tps during {ROUNDS} refreshes, and {without:.0} tps between them \
-         ({:.2}); a refresh takes {time:.2} s; longest pause between two commits {:.0} ms with a \
-         refresh, {:.0} ms without",
+        "pgbench, {contract:?}: {with:.0} tps during {ROUNDS} refreshes, and {without:.0} tps \
+         between them ({:.3}); a refresh takes {time:.2} s; longest pause between two commits \
+         {:.0} ms with a refresh, {:.0} ms without",
         with / without,
         pauses[1] * 1e3,
         pauses[0] * 1e3
