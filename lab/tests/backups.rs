@@ -481,7 +481,8 @@ fn a_forced_primary_serves_again_if_the_other_node_returns_during_its_restore() 
         assert!(comes_true(|| site.tries(1, "waitstate ALONE --timeout 120").is_ok()));
         let content = if is_mixture { "old\nold\n" } else { "new\nnew\n" };
         assert_eq!(site.shell(1, "cat a z"), content);
-        site.does(0, "start");
+        // A resumed restore starts the other node itself.
+        drop(site.tries(0, "start"));
         assert_eq!(site.pair.wait_until_whole(LIMIT).ok(), Some(1));
         assert_eq!(site.shell(0, "find .havre/diverged -name later | wc -l"), "1\n");
     }
