@@ -144,8 +144,18 @@ pub(crate) fn api(bytes: &[u8]) {
         // No log is open either.
         let log = LogHandle::default();
         let filters = FilterReader::none();
-        let (neighbours, console) = (None, axum::Router::new());
-        let api = Api { inbox, state_dir, clock, reload, log, filters, neighbours, console };
+        let (neighbours, peer_restores, console) = Default::default();
+        let api = Api {
+            inbox,
+            state_dir,
+            clock,
+            reload,
+            log,
+            filters,
+            neighbours,
+            peer_restores,
+            console,
+        };
         let routes = TowerToHyperService::new(node_routes(api));
         let answer = hyper::service::Service::call(&routes, request).await;
         let status = answer.expect("routes always answer").status();

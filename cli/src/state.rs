@@ -8,7 +8,6 @@ use havre_console::{backup::BackupSummary, words::Language};
 use havre_core::{
     generation::CopyState,
     status::{ModuleStatus, Phase, ReasonCode, ResyncProgress, State, WaitReason},
-    time::Instant,
 };
 use havre_runtime::{
     api::{ModuleVerdict, NodeSnapshot, client::ClientError},
@@ -152,8 +151,7 @@ pub(super) fn text_of(
         text.push_str("no module is configured; use `havre module install` and `module config`\n");
     }
     for module in &node.modules {
-        let waits = snapshot.waits.get(&module.name);
-        describe(&mut text, module, snapshot.now, waits.map(String::as_str), colours);
+        describe(&mut text, module, snapshot, colours);
         if let Some(verdict) = verdicts.iter().find(|verdict| verdict.name == module.name) {
             verdict::describe(&mut text, verdict, verbose);
         }
@@ -167,15 +165,12 @@ pub(super) fn text_of(
     text
 }
 
-fn describe(
-    text: &mut String,
-    module: &ModuleStatus,
-    now: Instant,
-    waits: Option<&str>,
-    colours: bool,
-) {
+fn describe(text: &mut String, module: &ModuleStatus, snapshot: &NodeSnapshot, colours: bool) {
+    let (now, waits) = (snapshot.now, snapshot.waits.get(&module.name));
     let state = paint(&format!("{} {}", module.state, module.phase), module.phase, colours);
-    let is_behind = matches!(module.wait, Some(WaitReason::NotInSync | WaitReason::Diverged));
+    let mut heard = module.peers.iter().filter_map(|peer| peer.generation);
+    let is_behind = matches!(module.wait, Some(WaitReason::NotInSync | WaitReason::Diverged))
+        || module.phase == Phase::NotReady && heard.any(|it| !module.lineage.knows(it));
     let data = match (&module.farm, module.up_to_date && !is_behind) {
         (Some(_), _) => "",
         (None, true) => ", data up to date",
@@ -210,7 +205,8 @@ fn describe(
     }
     let since = span(now.since(module.since));
     line(text, format_args!("  since          {since}: {}", module.reason));
-    if module.state == State::Stop {
+    // During a restore on either node, the lines above say what to do.
+    if module.state == State::Stop && waits.is_none() && snapshot.restore(&module.name).is_none() {
         line(text, format_args!("  next           {}", next_step(module)));
     }
 }
@@ -315,6 +311,8 @@ pub(super) fn span(span: Duration) -> String {
 mod tests {
     use havre_core::status::QuarantinedFiles;
     use havre_runtime::api::samples::node_status;
+
+    use havre_core::time::Instant;
 
     use super::*;
 

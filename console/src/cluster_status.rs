@@ -14,6 +14,7 @@ use havre_core::{
 use havre_runtime::{
     api::{NodeDescription, NodeSnapshot},
     packages::InstalledModule,
+    volume::frozen::restoring::RestoreState,
 };
 
 /// The cluster as this node knows it.
@@ -87,9 +88,10 @@ impl ClusterStatus {
         answers.any(|answer| answer.snapshot.is_resync_paused(&module.name))
     }
 
-    pub(crate) fn is_being_restored(&self, module: &ModuleOverview) -> bool {
+    /// Returns the state of the restore that keeps the module stopped on one of its nodes.
+    pub(crate) fn restore(&self, module: &ModuleOverview) -> Option<RestoreState> {
         let mut answers = module.members.iter().filter_map(|node| self.node(node)?.current());
-        answers.any(|answer| answer.snapshot.restores.contains(&module.name))
+        answers.find_map(|answer| answer.snapshot.restore(&module.name))
     }
 
     /// Returns whether no module needs any action, by Havre or by a person. If so, nothing is

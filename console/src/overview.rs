@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use axum::routing::get;
 use havre_core::verdict::{Protection, VerdictCause};
+use havre_runtime::volume::frozen::restoring::RestoreState;
 use maud::{Markup, html};
 
 use crate::{
@@ -184,10 +185,11 @@ fn next_steps(visit: &Visit, cluster_status: &ClusterStatus, module: &ModuleOver
     let stopped =
         module.members.iter().filter(|node| card::is_stopped(cluster_status, module, node));
     let must_choose = ActionOffer::waits_for_choice(module);
+    let is_restoring = cluster_status.restore(module) == Some(RestoreState::Running);
     html! {
         div.acts {
             @match &module.verdict.cause {
-                _ if must_choose || cluster_status.is_being_restored(module) => {}
+                _ if must_choose || is_restoring => {}
                 VerdictCause::AllStopped => (offer(ActionKind::StartAll, "").explained()),
                 VerdictCause::WitnessSilent { .. } => {
                     (link("/servers#back", words::get_witness(l)))

@@ -21,6 +21,7 @@ use havre_runtime::{
     api::{NodeDescription, NodeSnapshot},
     events::time::now_ms,
     packages::ModuleFolders,
+    volume::frozen::restoring,
 };
 use tokio::{
     sync::{Notify, mpsc},
@@ -64,6 +65,8 @@ pub(crate) async fn keep(console: Arc<Console>) {
     let mut batch = Vec::new();
     while receiver.recv_many(&mut batch, EVENTS_MAX).await > 0 {
         let cluster_status = Arc::new(draft.draw(batch.drain(..), Instant::now(), now_ms()));
+        let peers = cluster_status.nodes.iter().filter(|node| node.name != console.own_name());
+        console.api.peer_restores.update(peers.filter_map(|node| Some(&*node.current()?.snapshot)));
         console.status_updates.send_if_modified(|shown| {
             std::mem::replace(shown, cluster_status).revision != shown.revision
         });
@@ -101,7 +104,7 @@ async fn follow_agent(
             reread.notify_one();
         }
         let mut snapshot = NodeSnapshot::of(now, status);
-        havre_runtime::volume::frozen::restoring::correct(console.state_dir(), &mut snapshot);
+        restoring::correct(console.state_dir(), &console.api.peer_restores, &mut snapshot);
         let (snapshot, about) = (Arc::new(snapshot), about.clone());
         let answer = NodeAnswer { snapshot, about, confirmed, taken_ms, clock_offset_ms: Some(0) };
         report(Ok(answer)).await.ok()?;

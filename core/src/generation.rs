@@ -207,7 +207,7 @@ impl Lineage {
             && !mutant::active(Mutant::RestoreForgetsChoice)
     }
 
-    pub(crate) fn knows(&self, generation: Generation) -> bool {
+    pub fn knows(&self, generation: Generation) -> bool {
         self.current == Some(generation) || self.ancestors.contains(&generation)
     }
 }

@@ -187,6 +187,8 @@ mutants! {
     FrozenHoldOutlastsTakeover,
     /// The frozen copy is called complete although its changed files were not synced.
     FrozenFileNotSynced,
+    /// The frozen copy is called complete although its changed directories were not synced.
+    FrozenNamesNotSynced,
     /// A restore marks its directories only after it has changed the files.
     FrozenRestoreMarkedLate,
     /// A resumed restore overrides the witness and a forced peer, although the peer has continued.

@@ -6,6 +6,7 @@
 
 use std::{
     fs,
+    ops::Range,
     os::unix::fs::{FileExt as _, PermissionsExt as _},
     path::{Path, PathBuf},
     process::{Command, Stdio},
@@ -17,13 +18,12 @@ use havre_core::{
     config::module::BarrierAcknowledgement, effect::ModuleCommand, rng::mix, status::State,
 };
 use havre_lab::{
-    demo::{self, PORT, application::Application, postgresql::PostgreSql, workload::Workload},
+    demo::{self, PORT, application::Application, postgresql::PostgreSql},
     machines::pair::{LaboratoryPair, PairSetup, PairSpec},
 };
 
 const ROUNDS: usize = 40;
 const WINDOW: Duration = Duration::from_secs(5);
-const SETTLING: Duration = Duration::from_millis(300);
 
 fn main() -> Result<()> {
     let parts = Vec::from_iter(std::env::args().skip(1).filter(|argument| argument != "--bench"));
@@ -77,49 +77,74 @@ fn database(directory: &Path, program: &Path, contract: BarrierAcknowledgement) 
     let pgbench = || Command::new(server.bin().join("pgbench"));
     pair.cluster.lab().as_client(|| pgbench().args(["-i", "-s", "10", &target]).output())?;
     refresh(&pair)?;
-    let (mut windows, mut last) = ([vec![], vec![]], 0);
-    let mut pauses = [0.0f64; 2];
     let log = directory.join("commits");
     let mut load = pgbench();
     load.args(["-n", "-c", "8", "-T", "3600", "--log", "--log-prefix"]).arg(&log).arg(&target);
     let mut load = pair.cluster.lab().as_client(|| load.stdout(Stdio::null()).spawn())?;
+    std::thread::sleep(WINDOW);
     // Each refresh lies between two windows without one, because the rate drifts over time.
-    for refreshes in (0..=2 * ROUNDS).map(|window| window % 2) {
-        let (place, begun) = (pair.cluster.lab().client_namespace()?, Instant::now());
-        let workload =
-            Workload::start_paced(place, application.client(address), Duration::ZERO, last);
-        std::thread::sleep(SETTLING);
+    let mut windows = Vec::new();
+    for index in 0..=2 * ROUNDS {
         let start = unix_seconds()?;
-        match refreshes {
+        match index % 2 {
             0 => std::thread::sleep(WINDOW),
             _ => drop(refresh(&pair)?),
         }
-        windows[refreshes].push(start..unix_seconds()?);
-        std::thread::sleep(SETTLING);
-        let records = workload.stop();
-        ensure!(records.acknowledged.len() > 20, "the client has hardly committed");
-        last = records.last;
-        pauses[refreshes] = pauses[refreshes].max(records.longest_gap(begun).as_secs_f64());
+        windows.push(start..unix_seconds()?);
     }
     // This gives pgbench the time to write out the last window's log.
-    std::thread::sleep(SETTLING * 4);
+    std::thread::sleep(WINDOW);
     load.kill()?;
     load.wait()?;
     let commits = commit_times(&log.with_extension(load.id().to_string()))?;
-    let time = median(windows[1].iter().map(|it| it.end - it.start).collect());
-    let [without, with] = windows.map(|windows| {
-        let count = commits.iter().filter(|at| windows.iter().any(|it| it.contains(at))).count();
-        count as f64 / windows.iter().map(|it| it.end - it.start).sum::<f64>()
-    });
-    println!(
-        "pgbench, {contract:?}: {with:.0} tps during {ROUNDS} refreshes, and {without:.0} tps \
-         between them ({:.3}); a refresh takes {time:.2} s; longest pause between two commits \
-         {:.0} ms with a refresh, {:.0} ms without",
-        with / without,
-        pauses[1] * 1e3,
-        pauses[0] * 1e3
-    );
+    let windows = windows.into_iter().map(|span| LoadWindow::of(&commits, span));
+    print!("pgbench, {contract:?}: ");
+    report(&windows.collect::<Option<Vec<_>>>().context("pgbench has stopped")?);
     Ok(())
+}
+
+/// What pgbench has achieved during one refresh, or between two.
+struct LoadWindow {
+    seconds: f64,
+    commits: f64,
+    /// The longest time in which no client has committed. It begins in this window.
+    pause_ms: f64,
+}
+
+impl LoadWindow {
+    fn of(commits: &[f64], span: Range<f64>) -> Option<Self> {
+        let [first, end] = [span.start, span.end].map(|at| commits.partition_point(|it| *it < at));
+        let pauses = commits.get(first..=end)?.windows(2).map(|two| two[1] - two[0]);
+        let pause_ms = pauses.reduce(f64::max)? * 1e3;
+        Some(Self { seconds: span.end - span.start, commits: (end - first) as f64, pause_ms })
+    }
+
+    fn rate(&self) -> f64 {
+        self.commits / self.seconds
+    }
+}
+
+/// The windows with an odd index are the refreshes.
+fn report(windows: &[LoadWindow]) {
+    let every_other = |first| windows.iter().skip(first).step_by(2);
+    let [without, with] = [0, 1].map(|first| {
+        let sum = |of: fn(&LoadWindow) -> f64| every_other(first).map(of).sum::<f64>();
+        sum(|it| it.commits) / sum(|it| it.seconds)
+    });
+    let ratio = |three: &[LoadWindow]| three[1].rate() / three[0].rate().midpoint(three[2].rate());
+    let squares = windows.windows(3).step_by(2).map(|it| (ratio(it) - with / without).powi(2));
+    println!(
+        "{with:.0} tps during {ROUNDS} refreshes, and {without:.0} tps between them ({:.3}, \
+         standard error {:.3}); a refresh takes {:.2} s",
+        with / without,
+        squares.sum::<f64>().sqrt() / ROUNDS as f64,
+        median(every_other(1).map(|it| it.seconds).collect()),
+    );
+    for (first, kind) in [(1, "during a refresh"), (0, "between two refreshes")] {
+        let pauses = Vec::from_iter(every_other(first).map(|it| it.pause_ms));
+        let (longest, typical) = (pauses.iter().copied().fold(0.0, f64::max), median(pauses));
+        println!("  longest pause {kind}: median {typical:.0} ms, at most {longest:.0} ms");
+    }
 }
 
 fn unix_seconds() -> Result<f64> {

@@ -281,7 +281,7 @@ fn scheduled_points_follow_a_failover_and_a_lost_repository_is_reported() {
 #[test]
 fn a_mixture_is_never_served() {
     need::root();
-    let site = site_with_changed_files();
+    let site = site_with_changed_files(Disks::Directories);
     // An immutable file makes the restore fail halfway.
     site.does(0, "-H * stop");
     site.does(0, "-H * waitstop");
@@ -290,6 +290,7 @@ fn a_mixture_is_never_served() {
     assert_eq!(site.shell(0, "chattr -i z; cat a z"), "old\nnew\n");
     assert!(result.is_err_and(|it| it.contains("the restore is unfinished")));
     assert!(site.does(0, "state").contains("data not up to date"));
+    assert!(comes_true(|| site.does(1, "state").contains("a restore on node1 is unfinished")));
     site.refuses(0, "prim --force", "holds a mixture");
     // The mark on the data disk suffices, even if the state directory has lost its note.
     let note = site.pair.cluster.state_dir(0).join("volume/demo/restore-unfinished");
@@ -314,8 +315,8 @@ fn a_mixture_is_never_served() {
 }
 
 /// Returns a site whose point has the files `a` and `z`, which have changed since.
-fn site_with_changed_files() -> BackupSite {
-    let site = BackupSite::with_ledger(Disks::Directories);
+fn site_with_changed_files(disks: Disks) -> BackupSite {
+    let site = BackupSite::with_ledger(disks);
     site.shell(0, "echo old >a; echo old >z; sync a z");
     site.does(0, "backup now");
     site.shell(0, "echo new >a; echo new >z; sync a z");
@@ -333,7 +334,7 @@ fn leave_mixture(site: &BackupSite, node: usize) {
 #[ignore = "soak: waits for several timeouts"]
 fn after_a_mixture_the_former_data_are_served_or_the_restore_is_resumed() {
     need::root();
-    let mut site = site_with_changed_files();
+    let mut site = site_with_changed_files(Disks::Directories);
     leave_mixture(&site, 0);
     let started = site.tries(1, "waitstate PRIM --timeout 60");
     drop(site.tries(0, "stop"));
@@ -407,7 +408,7 @@ fn a_restore_never_claims_success_while_the_other_node_runs_the_application() {
     site.shell(1, "[ -e later ]");
 
     let mut restore = site.restore_until(0, "is stopped");
-    site.does(1, "prim");
+    site.does(1, "prim --force");
     assert!(!restore.wait().expect("it ends").success());
     let primary = site.pair.wait_until_whole(LIMIT).expect("the module runs again");
     site.shell(primary, "[ -e later ]");
@@ -417,7 +418,7 @@ fn a_restore_never_claims_success_while_the_other_node_runs_the_application() {
 #[ignore = "soak: stops and starts both nodes several times"]
 fn a_forced_primary_is_restored_before_the_other_node_has_followed_it() {
     need::root();
-    let site = site_with_changed_files();
+    let site = site_with_changed_files(Disks::Directories);
     for line in ["stop", "waitstop"] {
         site.does(1, line);
     }
@@ -433,8 +434,8 @@ fn a_forced_primary_is_restored_before_the_other_node_has_followed_it() {
 
 /// Returns a pair whose second node is a forced primary. The first node is stopped and switched
 /// off, and has the only copy of the file `later`.
-fn site_with_forced_primary() -> BackupSite {
-    let mut site = site_with_changed_files();
+fn site_with_forced_primary(disks: Disks) -> BackupSite {
+    let mut site = site_with_changed_files(disks);
     site.pair.cluster.power_off(1).expect("a power cut");
     site.does(0, "waitstate ALONE --timeout 60");
     site.shell(0, ">later; sync .");
@@ -452,7 +453,7 @@ fn site_with_forced_primary() -> BackupSite {
 #[ignore = "soak: waits for several timeouts"]
 fn a_restore_waits_until_a_node_that_has_missed_a_forced_primary_has_followed_it() {
     need::root();
-    let mut site = site_with_forced_primary();
+    let mut site = site_with_forced_primary(Disks::Directories);
     site.pair.cluster.revive(0).expect("it boots");
     assert!(comes_true(|| site.pair.status(1).is_some_and(|it| it.peers[0].alive)));
     site.refuses_at_once(1, "backup restore --point latest --yes", "has data that this node");
@@ -466,7 +467,7 @@ fn a_restore_waits_until_a_node_that_has_missed_a_forced_primary_has_followed_it
 fn a_forced_primary_serves_again_if_the_other_node_returns_during_its_restore() {
     need::root();
     for is_mixture in [false, true] {
-        let mut site = site_with_forced_primary();
+        let mut site = site_with_forced_primary(Disks::Directories);
         if is_mixture {
             leave_mixture(&site, 1);
             site.pair.cluster.revive(0).expect("it boots");
@@ -486,6 +487,31 @@ fn a_forced_primary_serves_again_if_the_other_node_returns_during_its_restore() 
         assert_eq!(site.pair.wait_until_whole(LIMIT).ok(), Some(1));
         assert_eq!(site.shell(0, "find .havre/diverged -name later | wc -l"), "1\n");
     }
+}
+
+#[test]
+#[ignore = "soak: waits for several timeouts"]
+fn a_node_that_returns_during_a_restore_neither_advises_nor_accepts_prim() {
+    need::disks();
+    let mut site = site_with_forced_primary(Disks::Two);
+    let mut restore = site.restore_until(1, "is stopped");
+    site.shell(1, "fsfreeze -f ..");
+    let revived = site.pair.cluster.revive(0);
+    let shows = |text| comes_true(|| site.tries(0, "state").is_ok_and(|it| it.contains(text)));
+    let is_informed = shows("node2 is restoring this module");
+    let (stopped, prim) = (site.tries(0, "state"), site.tries(0, "prim"));
+    let waiting = site.tries(0, "start").and(site.tries(0, "waitstate WAIT --timeout 20"));
+    let waiting = waiting.and(site.tries(0, "state"));
+    site.shell(1, "fsfreeze -u ..");
+    revived.expect("it boots");
+    assert!(is_informed && prim.is_err_and(|it| it.contains("havre backup cancel")));
+    for state in [stopped, waiting].map(|it| it.expect("it responds")) {
+        let mut wrong = ["`prim`", "`havre start", "data up to date"].into_iter();
+        assert!(!wrong.any(|it| state.contains(it)), "{state}");
+    }
+    assert!(restore.wait().expect("it ends").success());
+    assert_eq!(site.pair.wait_until_whole(LIMIT).ok(), Some(1));
+    assert_eq!(site.shell(0, "cat a z"), "old\nold\n");
 }
 
 #[test]

@@ -17,6 +17,7 @@ use havre_core::{
     verdict::{DataChoice, Protection, Verdict, VerdictAdvice, VerdictCause},
 };
 pub(crate) use havre_runtime::api::VerdictSentences;
+use havre_runtime::volume::frozen::restoring::RestoreState;
 
 use super::{ClusterStatus, ModuleOverview};
 use crate::words::Language;
@@ -38,8 +39,13 @@ pub(crate) fn of(
     {
         cause = wait_words::starting(l, node);
     }
-    if verdict.serving.is_empty() && cluster_status.is_being_restored(module) {
-        (cause, remedy) = (cause_words::being_restored(l), cause_words::await_restore(l));
+    if let Some(restore) = cluster_status.restore(module).filter(|_| verdict.serving.is_empty()) {
+        (cause, remedy) = match restore {
+            RestoreState::Running => {
+                (cause_words::being_restored(l), cause_words::await_restore(l))
+            }
+            RestoreState::Unfinished => (cause_words::half_restored(l), cause_words::resume(l)),
+        };
     }
     // The witness was disabled on one node as a last resort. Do not advise copying that node's
     // settings to the other node, because that would disable the witness permanently.

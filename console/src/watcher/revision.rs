@@ -116,7 +116,7 @@ impl ClusterStatusDraft {
         }
         let module = |(name, members): (&str, BTreeSet<&str>)| {
             let mut verdict = Verdict::of(name, &statements);
-            let restores = |it: &NodeAnswer| it.snapshot.restores.iter().any(|it| it == name);
+            let restores = |it: &NodeAnswer| it.snapshot.restore(name).is_some();
             // The restore ends a split brain, and a choice of data would defeat it.
             if let Some(node) = nodes.iter().find(|node| node.current().is_some_and(restores))
                 && verdict.serving.is_empty()

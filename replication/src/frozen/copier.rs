@@ -125,6 +125,7 @@ impl TreeCopier {
         });
         let Some(handles) = &mut self.unsynced else { return Ok(()) };
         let purpose = match kind {
+            InodeKind::Directory if mutant::active(Mutant::FrozenNamesNotSynced) => return Ok(()),
             InodeKind::Directory => OpenFor::Entries,
             _ if mutant::active(Mutant::FrozenFileNotSynced) => return Ok(()),
             _ => OpenFor::Reading,

@@ -13,7 +13,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    events::log::LogEntry, system::filter::FilterStatus, volume::bandwidth::ModuleBandwidth,
+    events::log::LogEntry,
+    system::filter::FilterStatus,
+    volume::{bandwidth::ModuleBandwidth, frozen::restoring::RestoreState},
 };
 
 /// The state of a node.
@@ -22,7 +24,8 @@ pub struct NodeSnapshot {
     /// The current time on the node's own clock.
     pub now: Instant,
     pub node: NodeStatus,
-    /// For each waiting module, the reason why it waits and what to do about it.
+    /// For each waiting module, the reason why it waits and what to do about it. A stopped module
+    /// has an entry if the other node is restoring it.
     pub waits: BTreeMap<String, String>,
     /// For each farm that has packet filters, the counters of those filters.
     #[serde(default)]
@@ -37,6 +40,9 @@ pub struct NodeSnapshot {
     /// The modules whose data this node is restoring from a restore point.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub restores: Vec<String>,
+    /// The stopped modules whose data a restore on this node has only partly replaced.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unfinished_restores: Vec<String>,
 }
 
 impl NodeSnapshot {
@@ -57,8 +63,16 @@ impl NodeSnapshot {
             Some((module.name.clone(), text))
         };
         let waits = node.modules.iter().filter_map(words).collect();
-        let (filters, bandwidth, restores) = Default::default();
-        Self { now, node, waits, filters, paused_resyncs: None, bandwidth, restores }
+        let (filters, paused_resyncs, bandwidth, restores, unfinished_restores) =
+            Default::default();
+        Self { now, node, waits, filters, paused_resyncs, bandwidth, restores, unfinished_restores }
+    }
+
+    /// Returns the state of the restore that keeps module `name` stopped on this node.
+    pub fn restore(&self, name: &str) -> Option<RestoreState> {
+        let has = |modules: &[String]| modules.iter().any(|it| it == name);
+        let unfinished = has(&self.unfinished_restores).then_some(RestoreState::Unfinished);
+        has(&self.restores).then_some(RestoreState::Running).or(unfinished)
     }
 
     /// Returns whether the resync of module `name` waits for a confirmation on this node.

@@ -41,7 +41,7 @@ use axum::{
 };
 use havre_core::{
     config::module::RuleProtocol,
-    effect::{Answer, Command},
+    effect::{Answer, Command, ModuleCommand},
     event::EventLevel,
     filter::{explain::PacketQuestion, hash::PacketSource},
     ids::ModuleId,
@@ -130,6 +130,7 @@ pub struct Api {
     pub filters: FilterReader,
     /// The client for the other nodes. It is `None` if the daemon runs with `--admin-port off`.
     pub neighbours: Option<Arc<RemoteNodes>>,
+    pub peer_restores: restoring::PeerRestores,
     /// The routes that the console adds.
     pub console: Router,
 }
@@ -252,7 +253,7 @@ async fn status(State(api): State<Arc<Api>>) -> Result<Json<NodeSnapshot>, Refus
     let used = modules.filter_map(|it| Some((it.name.clone(), bandwidth::of(it.module)?)));
     let (bandwidth, now) = (used.collect(), (api.clock)());
     let mut snapshot = NodeSnapshot::of(now, node);
-    restoring::correct(&api.state_dir, &mut snapshot);
+    restoring::correct(&api.state_dir, &api.peer_restores, &mut snapshot);
     Ok(Json(NodeSnapshot { filters, paused_resyncs, bandwidth, ..snapshot }))
 }
 
@@ -345,6 +346,11 @@ async fn give_command(
     // The data path would refuse too, but only after this node had made the other copy outdated.
     if module_command.is_prim()
         && let Some(text) = unusable_data(api, name).await
+    {
+        return Err(RefusedRequest::new(StatusCode::CONFLICT, text));
+    }
+    if matches!(module_command, ModuleCommand::Prim { force: false, .. })
+        && let Some(text) = api.peer_restores.objection(name)
     {
         return Err(RefusedRequest::new(StatusCode::CONFLICT, text));
     }

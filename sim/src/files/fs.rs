@@ -2,7 +2,7 @@
 //!
 //! It reuses inode numbers immediately, as ext4 does. After a power cut, the unsynced changes to
 //! names and attributes survive in order, up to a random point. The unsynced data of each file are
-//! lost, kept or torn.
+//! lost, kept or torn. The module `strict` models a file system that promises less.
 
 use std::{
     any::Any,
@@ -25,8 +25,10 @@ use havre_replication::fs::{
 };
 
 mod inodes;
+mod strict;
 
 use inodes::{Inode, Inodes, ROOT};
+use strict::SyncedInodes;
 
 /// The permission bits. As on Linux, they are part of both the file mode and the access control
 /// list. This simulation stores them at the end of the list.
@@ -42,6 +44,7 @@ struct State {
     now: Inodes,
     /// The last durable state, followed by each state between it and `now`.
     unsynced: Vec<Inodes>,
+    synced: SyncedInodes,
     /// The number of open handles of each inode.
     open: BTreeMap<usize, u32>,
     /// The number of changes so far. It serves as the clock for modification and birth times.
@@ -65,8 +68,8 @@ impl SimulatedFileSystem {
     }
 
     fn of(now: Inodes, clock: i64) -> Self {
-        let (open, unsynced) = (BTreeMap::new(), Vec::new());
-        let state = State { now, unsynced, open, clock, failure: None, syncs_fail: false };
+        let (open, unsynced, synced) = (BTreeMap::new(), Vec::new(), SyncedInodes::all(&now));
+        let state = State { now, unsynced, synced, open, clock, failure: None, syncs_fail: false };
         Self(Arc::new(Mutex::new(state)))
     }
 
@@ -93,7 +96,8 @@ impl SimulatedFileSystem {
 
     /// Makes everything durable.
     pub fn sync_all(&self) {
-        self.state().unsynced.clear();
+        let state = &mut *self.state();
+        (state.unsynced, state.synced) = (Vec::new(), SyncedInodes::all(&state.now));
     }
 
     /// Returns the file system that a power cut at this moment would leave on the disk.
@@ -104,6 +108,13 @@ impl SimulatedFileSystem {
         let versions: Vec<&Inodes> = state.unsynced.iter().chain([&state.now]).collect();
         survivor.state().now = Inodes::torn(&versions, rng);
         survivor
+    }
+
+    /// Returns what a power cut may leave if a sync makes only its own file or directory durable.
+    #[must_use]
+    pub fn after_strict_power_cut(&self, rng: &mut Rng) -> Self {
+        let state = self.state();
+        Self::of(state.synced.survivor(&state.now, rng), state.clock)
     }
 
     /// Schedules a failure like that of a full or failing disk. The next `changes` changes succeed,
@@ -418,6 +429,7 @@ impl FileHandle for SimulatedHandle {
         if state.syncs_fail {
             return Err(ErrorKind::StorageFull.into());
         }
+        state.synced.note(&state.now, self.inode);
         if let Some(durable) = state.unsynced.first() {
             state.unsynced = vec![state.now.with_data_of(durable, self.inode)];
         }

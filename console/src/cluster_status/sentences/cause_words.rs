@@ -87,6 +87,20 @@ words! {
         "Ses données sont en cours de restauration depuis un point de restauration."
         "Ihre Daten werden aus einem Wiederherstellungspunkt wiederhergestellt."
         "Sus datos se están restaurando desde un punto de restauración.";
+    half_restored()
+        "A restore was interrupted while it replaced the files."
+        "Une restauration a été interrompue pendant le remplacement des fichiers."
+        "Eine Wiederherstellung wurde beim Ersetzen der Dateien unterbrochen."
+        "Una restauración se interrumpió mientras sustituía los archivos.";
+    resume()
+        "Start the application on both servers. It then runs on the former data, or Havre resumes \
+         the restore."
+        "Démarrez l’application sur les deux serveurs. Elle utilisera les anciennes données, ou \
+         Havre reprendra la restauration."
+        "Starten Sie die Anwendung auf beiden Servern. Sie läuft mit den bisherigen Daten, oder \
+         Havre setzt die Wiederherstellung fort."
+        "Inicie la aplicación en ambos servidores. Usará los datos anteriores, o Havre reanudará \
+         la restauración.";
     await_restore()
         "Do not start it. It starts by itself when the restore has ended."
         "Ne la démarrez pas. Elle démarrera d’elle-même à la fin de la restauration."

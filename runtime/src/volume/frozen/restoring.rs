@@ -1,16 +1,22 @@
 //! Keeps a data path away from directories that are being restored, or whose restore was
-//! interrupted. The restore runs in another process while the module is stopped.
+//! interrupted. The restore runs in another process while the module is stopped. The nodes' state
+//! machines do not know of it, so this file also corrects the status and the advice of both nodes.
 
 use std::{
+    collections::BTreeMap,
     fs::{File, TryLockError},
     io,
     path::Path,
+    sync::{Arc, Mutex},
 };
 
-use havre_core::{generation::CopyState, status::State};
+use havre_core::{
+    generation::CopyState,
+    status::{ReasonCode, State, WaitReason},
+};
 use havre_replication::frozen::restore::RestoreMark;
 
-use super::FolderOpener;
+use super::{FolderOpener, desk};
 use crate::{
     api::NodeSnapshot,
     system::store::{open_private, write_private},
@@ -26,6 +32,52 @@ pub const UNFINISHED_TEXT: &str = "a restore on this node is unfinished, so its 
     node's data, or Havre resumes the restore if that node lacks them";
 const RUNNING_TEXT: &str = "a restore is running on this node: wait until it has ended";
 
+/// The state of a restore that keeps the module stopped on its node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RestoreState {
+    Running,
+    /// The restore was interrupted while it replaced the files.
+    Unfinished,
+}
+
+/// For each module, the other node that is responding and has a restore. The console, which follows
+/// the other nodes, keeps this up to date.
+#[derive(Debug, Clone, Default)]
+pub struct PeerRestores(Arc<Mutex<BTreeMap<String, (String, RestoreState)>>>);
+
+impl PeerRestores {
+    pub fn update<'a>(&self, peers: impl Iterator<Item = &'a NodeSnapshot>) {
+        let restores = peers.flat_map(|peer| {
+            let names = peer.node.modules.iter().map(|module| &module.name);
+            names.filter_map(|it| Some((it.clone(), (peer.node.name.clone(), peer.restore(it)?))))
+        });
+        *desk::lock(&self.0) = restores.collect();
+    }
+
+    /// Returns the state of the other node's restore, and what the administrator should do.
+    fn advice(&self, module: &str) -> Option<(RestoreState, String)> {
+        let (node, state) = desk::lock(&self.0).get(module)?.clone();
+        let text = match state {
+            RestoreState::Running => format!(
+                "{node} is restoring this module: wait until the restore has ended, or end it \
+                 with `havre backup cancel -m {module}`"
+            ),
+            RestoreState::Unfinished => {
+                format!("a restore on {node} is unfinished: start the module on both nodes")
+            }
+        };
+        Some((state, text))
+    }
+
+    /// Returns why this node should not be made primary. It would serve data that may be older than
+    /// those that the restore is replacing.
+    pub fn objection(&self, module: &str) -> Option<String> {
+        let (state, text) = self.advice(module)?;
+        (state == RestoreState::Running)
+            .then(|| format!("{text}. `prim --force` defeats the restore with this node's data"))
+    }
+}
+
 pub fn note_unfinished(notes: &Path) -> io::Result<()> {
     write_private(&notes.join(NOTE), &[])
 }
@@ -40,12 +92,22 @@ pub fn is_unfinished(state_dir: &Path, module: &str) -> bool {
     BlockSettings::notes_of(state_dir, module).join(NOTE).exists()
 }
 
-/// Corrects the status of the stopped modules whose restore is running or unfinished.
-pub fn correct(state_dir: &Path, snapshot: &mut NodeSnapshot) {
+/// Corrects the status of the modules whose restore is running or unfinished on either node.
+pub fn correct(state_dir: &Path, peers: &PeerRestores, snapshot: &mut NodeSnapshot) {
+    let is_idle = |state| matches!(state, State::Stop | State::Wait);
+    for module in snapshot.node.modules.iter_mut().filter(|module| is_idle(module.state)) {
+        let Some((_, advice)) = peers.advice(&module.name) else { continue };
+        snapshot.waits.insert(module.name.clone(), advice);
+        if let Some(wait) = &mut module.wait {
+            *wait = WaitReason::PeerNotReady;
+            (module.reason, module.reason_code) = (wait.clone().into(), Some(ReasonCode::Waits));
+        }
+    }
     for module in snapshot.node.modules.iter_mut().filter(|module| module.state == State::Stop) {
         if is_unfinished(state_dir, &module.name) {
             (module.up_to_date, module.lineage.copy) = (false, CopyState::Inconsistent);
             module.problem = Some(UNFINISHED_TEXT.to_owned());
+            snapshot.unfinished_restores.push(module.name.clone());
         }
         if check_not_running(&BlockSettings::notes_of(state_dir, &module.name)).is_err() {
             module.problem = Some(RUNNING_TEXT.to_owned());
@@ -83,9 +145,10 @@ pub fn mark_of(open: FolderOpener, directory: &Path) -> io::Result<Option<(Resto
     let place = directory.display();
     Ok(mark.map(|mark| {
         let text = format!(
-            "{place} {}, because a restore was interrupted: start the other node. If that node \
-             lacks the former data, Havre resumes the restore, and `havre cmdlog` shows each \
-             attempt. You can also repeat `havre backup restore`",
+            "{place} {}, because a restore was interrupted. If the other node has the former \
+             data, make sure that the module is started there. Otherwise Havre resumes the \
+             restore, and `havre cmdlog` shows each attempt. You can also repeat `havre backup \
+             restore`",
             what(mark)
         );
         (mark, text)

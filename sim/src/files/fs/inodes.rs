@@ -98,6 +98,11 @@ impl Inodes {
         free.unwrap_or(self.0.len() - 1)
     }
 
+    /// Returns whether this state has the inode that has the same number in `other`.
+    pub(super) fn shares(&self, other: &Self, number: usize) -> bool {
+        self.0.get(number).is_some_and(|own| own.birth == other[number].birth)
+    }
+
     pub(super) fn walk(&self, from: usize, path: &[u8]) -> io::Result<usize> {
         let mut names = path.split(|byte| *byte == b'/').filter(|name| !name.is_empty());
         names.try_fold(from, |at, name| match self[at].entries.get(name) {

@@ -13,7 +13,7 @@ use std::{
     time::Duration,
 };
 
-use havre_core::time::Instant;
+use havre_core::{rng::Rng, time::Instant};
 use havre_replication::{
     files::{directories::ReplicatedDirectories, exclusions::ExcludedEntries},
     frozen::{
@@ -79,6 +79,16 @@ pub(super) fn run(pair: FilePair, script: &FileScript) -> Result<FileRunTally, F
 
 fn tree_of(node: &FileNode) -> ComparedTree {
     ComparedTree::read(&node.places()).expect("it can be read")
+}
+
+/// Half of the power cuts keep no more than was synced, because the frozen copy must not rely on
+/// the order in which a file system commits changes.
+fn after_power_cut(node: &FileNode, rng: &mut Rng) -> FileNode {
+    let mut survivor = node.after_power_cut(rng);
+    if rng.below(2) == 0 {
+        survivor.fs = node.fs.after_strict_power_cut(rng);
+    }
+    survivor
 }
 
 fn frozen_data(node: &FileNode) -> Handle {
@@ -186,7 +196,7 @@ impl BackupRun {
         self.sealed.insert(token, live);
         worker.seal(token)?;
         self.pair.tally.frozen_copies += 1;
-        let node = self.node(maker).after_power_cut(&mut self.pair.rng.clone());
+        let node = after_power_cut(self.node(maker), &mut self.pair.rng.clone());
         assert_eq!(token_of(&*node.fs.root()), Some(token), "a seal is durable");
         self.check(&node);
         self.point = Some(node);
@@ -194,7 +204,7 @@ impl BackupRun {
     }
 
     fn check_after_power_cut(&mut self, maker: Maker) {
-        let node = self.node(maker).clone().after_power_cut(&mut self.pair.rng);
+        let node = after_power_cut(&self.node(maker).clone(), &mut self.pair.rng);
         self.check(&node);
     }
 
@@ -210,7 +220,7 @@ impl BackupRun {
         let node = self.pair.primary.node.fork();
         let (former, restored) = (tree_of(&node), frozen_tree(&point));
         let mut judge = |is_done: bool| {
-            let survivor = node.after_power_cut(&mut self.pair.rng);
+            let survivor = after_power_cut(&node, &mut self.pair.rng);
             let difference = match RestoreMark::of(&*survivor.fs.root()).expect("it can be read") {
                 Some(RestoreMark::Finished) => restored.difference(&tree_of(&survivor)),
                 _ if is_done => Some("the end of the restore is not durable".to_owned()),
