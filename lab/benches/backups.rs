@@ -22,7 +22,7 @@ use havre_lab::{
     machines::pair::{LaboratoryPair, PairSetup, PairSpec},
 };
 
-const ROUNDS: usize = 40;
+const ROUNDS: usize = 30;
 const WINDOW: Duration = Duration::from_secs(5);
 
 fn main() -> Result<()> {
@@ -127,17 +127,19 @@ impl LoadWindow {
 /// The windows with an odd index are the refreshes.
 fn report(windows: &[LoadWindow]) {
     let every_other = |first| windows.iter().skip(first).step_by(2);
-    let [without, with] = [0, 1].map(|first| {
-        let sum = |of: fn(&LoadWindow) -> f64| every_other(first).map(of).sum::<f64>();
-        sum(|it| it.commits) / sum(|it| it.seconds)
-    });
-    let ratio = |three: &[LoadWindow]| three[1].rate() / three[0].rate().midpoint(three[2].rate());
-    let squares = windows.windows(3).step_by(2).map(|it| (ratio(it) - with / without).powi(2));
+    // The commits during each refresh, and those that the rate in its two neighbours would give.
+    let rounds = Vec::from_iter(windows.windows(3).step_by(2).map(|three| {
+        (three[1].commits, three[1].seconds * three[0].rate().midpoint(three[2].rate()))
+    }));
+    let (made, expected) = rounds.iter().fold((0.0, 0.0), |sum, it| (sum.0 + it.0, sum.1 + it.1));
+    let (ratio, seconds) = (made / expected, every_other(1).map(|it| it.seconds).sum::<f64>());
+    let squares = rounds.iter().map(|(made, expected)| (made - ratio * expected).powi(2));
     println!(
-        "{with:.0} tps during {ROUNDS} refreshes, and {without:.0} tps between them ({:.3}, \
-         standard error {:.3}); a refresh takes {:.2} s",
-        with / without,
-        squares.sum::<f64>().sqrt() / ROUNDS as f64,
+        "{:.0} tps during {ROUNDS} refreshes, and {:.0} tps beside them ({ratio:.3}, standard \
+         error {:.3}); a refresh takes {:.2} s",
+        made / seconds,
+        expected / seconds,
+        squares.sum::<f64>().sqrt() / expected,
         median(every_other(1).map(|it| it.seconds).collect()),
     );
     for (first, kind) in [(1, "during a refresh"), (0, "between two refreshes")] {

@@ -10,8 +10,6 @@ use havre_runtime::{
     volume::frozen::{FrozenMoment, FrozenRequest, FrozenState},
 };
 
-const FIRST_POLL: Duration = Duration::from_millis(50);
-const POLL_MAX: Duration = Duration::from_millis(500);
 const ATTEMPTS: u32 = 3;
 const PAUSE: Duration = Duration::from_secs(2);
 
@@ -26,12 +24,11 @@ pub(super) async fn freeze(
     loop {
         let before = client.module_status(module).await?;
         client.post::<()>(&path, &FrozenRequest { skipped: skipped.to_vec() }).await?;
-        let begun = tokio::time::Instant::now();
         let obstacle = loop {
+            // The daemon delays its reply while the refresh is running.
             match client.get(&path).await? {
                 FrozenState::Refreshing { copied_bytes } => {
                     progress(format!("Refreshing the frozen copy: {}.", bytes(copied_bytes)));
-                    tokio::time::sleep((begun.elapsed() / 10).clamp(FIRST_POLL, POLL_MAX)).await;
                 }
                 FrozenState::Complete(moment) => match confirm(client, &before).await {
                     Ok(()) => return Ok((moment, before)),

@@ -61,7 +61,7 @@ pub(super) fn operations() -> Vec<ApiOperation> {
         )
         .query::<verification::VerificationQuery>()
         .answers::<()>(),
-        get("/api/v1/modules/{name}/frozen", "The state of the frozen copy for backups.")
+        get("/api/v1/modules/{name}/frozen", "The state of the frozen copy, within 2 s.")
             .answers::<FrozenState>(),
         post("/api/v1/modules/{name}/frozen", "Refreshes the frozen copy.")
             .takes::<FrozenRequest>()

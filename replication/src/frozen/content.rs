@@ -7,10 +7,6 @@ use havre_core::replication::record::AllocateMode;
 use super::CopyProgress;
 use crate::fs::FileHandle;
 
-/// A file is synced whenever this many bytes were written. Otherwise the copy could pile up so much
-/// unwritten data that a barrier of the application had to wait for it.
-const UNSYNCED_BYTES_MAX: u64 = 8 << 20;
-
 #[derive(Debug)]
 pub(super) struct ContentCopier {
     /// One buffer for each of the two files.
@@ -18,6 +14,9 @@ pub(super) struct ContentCopier {
     /// Runs of at least this many bytes become reflinks. A reflink first writes its source to the
     /// disk, which is too slow for many small changes.
     pub(super) shared_bytes_min: u64,
+    /// A file is synced whenever this many bytes were written. Otherwise the copy could pile up so
+    /// much unwritten data that a barrier of the application had to wait for it.
+    pub(super) unsynced_bytes_max: u64,
     unsynced_bytes: u64,
 }
 
@@ -32,7 +31,7 @@ pub(super) struct OpenFilePair<'a> {
 impl ContentCopier {
     pub(super) fn new(chunk_bytes: usize) -> Self {
         let buffers = [(); 2].map(|()| vec![0; chunk_bytes]);
-        Self { buffers, shared_bytes_min: u64::MAX, unsynced_bytes: 0 }
+        Self { buffers, shared_bytes_min: u64::MAX, unsynced_bytes_max: 0, unsynced_bytes: 0 }
     }
 
     pub(super) const fn chunk_bytes(&self) -> u64 {
@@ -90,7 +89,7 @@ impl ContentCopier {
             file.to.write_at(wanted, chunk.start)?;
             self.unsynced_bytes += len;
         }
-        if self.unsynced_bytes >= UNSYNCED_BYTES_MAX {
+        if self.unsynced_bytes >= self.unsynced_bytes_max {
             self.unsynced_bytes = 0;
             file.to.sync()?;
         }

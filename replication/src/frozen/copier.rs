@@ -29,6 +29,10 @@ use crate::{
 const NAMES_MAX: usize = 16_384;
 /// Beyond this number of changed entries, it is quicker to sync the whole file system.
 const UNSYNCED_MAX: usize = 500;
+/// How many bytes a pass writes between two syncs. Changes are scattered, so they keep the disk
+/// busy for longer than whole files do.
+const WHOLE_SYNC_BYTES: u64 = 8 << 20;
+const CHANGES_SYNC_BYTES: u64 = 1 << 20;
 
 /// Copies one replicated directory. In both trees, that directory has the number 0.
 #[derive(Debug)]
@@ -79,7 +83,7 @@ impl TreeCopier {
 
     /// Compares everything at and below `top`.
     pub(super) fn copy_all(&mut self, top: &[u8], progress: CopyProgress<'_>) -> io::Result<()> {
-        self.begin_pass(1);
+        self.begin_pass(1, WHOLE_SYNC_BYTES);
         self.names.clear();
         self.copy_tree(Location::new(0, top), progress)
     }
@@ -89,7 +93,7 @@ impl TreeCopier {
         changes: RootChanges,
         progress: CopyProgress<'_>,
     ) -> io::Result<()> {
-        self.begin_pass(self.content.chunk_bytes() / 2);
+        self.begin_pass(self.content.chunk_bytes() / 2, CHANGES_SYNC_BYTES);
         self.nameless = changes.inodes;
         // Attributes come last, because new entries change the time of their directory.
         let (last, first): (Vec<_>, Vec<_>) =
@@ -147,8 +151,9 @@ impl TreeCopier {
         Ok(())
     }
 
-    fn begin_pass(&mut self, shared_bytes_min: u64) {
+    fn begin_pass(&mut self, shared_bytes_min: u64, unsynced_bytes_max: u64) {
         self.from.forget_parents();
+        self.content.unsynced_bytes_max = unsynced_bytes_max;
         self.content.shared_bytes_min = if self.has_reflinks { shared_bytes_min } else { u64::MAX };
     }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 /// The work after which a pass may rest.
 const SLICE: Duration = Duration::from_millis(2);
 /// A rest lasts this many times as long as the work before it.
-const REST_FACTOR: u32 = 39;
+const REST_FACTOR: u32 = 59;
 /// A pass that has lasted this long rests no more, because the restore point is overdue.
 const RESTING_MAX: Duration = Duration::from_mins(5);
 
@@ -30,8 +30,9 @@ impl CopyPace {
             let is_busy = std::mem::replace(&mut self.seen_bytes, backlog_bytes) != backlog_bytes;
             self.rests_until = is_busy.then(|| (now + worked * REST_FACTOR).min(RESTING_MAX));
         }
-        // If each pass is twice as large as the next, the rests at most double the age of a point.
-        let is_ahead = backlog_bytes <= self.copied_bytes / 2;
+        // If each pass shrinks by a quarter, all passes together last four times as long as the
+        // first.
+        let is_ahead = backlog_bytes <= self.copied_bytes / 4 * 3;
         self.rests_until = self.rests_until.filter(|until| now < *until && is_ahead);
         self.works_since = now;
         self.rests_until.is_some()
@@ -56,9 +57,9 @@ mod tests {
     #[test]
     fn a_pass_rests_only_for_a_busy_application_and_only_while_it_stays_ahead() {
         assert_eq!(seconds(1_000, 0), 10);
-        assert_eq!(seconds(500, 1_000), 200);
-        assert_eq!(seconds(1_000, 20_000), 25);
+        assert_eq!(seconds(400, 1_000), 240);
+        assert_eq!(seconds(1_000, 20_000), 37);
         assert_eq!(seconds(1_000, 80_000), 10);
-        assert_eq!(seconds(10_000, 1_000), 300 + 93);
+        assert_eq!(seconds(10_000, 1_000), 300 + 95);
     }
 }

@@ -25,10 +25,11 @@
 
 pub mod checks;
 mod frozen;
+mod promotion;
 pub mod quarantine;
 pub mod verification;
 
-use std::{collections::BTreeMap, net::IpAddr, path::PathBuf, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, net::IpAddr, path::PathBuf, sync::Arc};
 
 use axum::{
     Extension, Json, Router,
@@ -41,7 +42,7 @@ use axum::{
 };
 use havre_core::{
     config::module::RuleProtocol,
-    effect::{Answer, Command, ModuleCommand},
+    effect::{Answer, Command},
     event::EventLevel,
     filter::{explain::PacketQuestion, hash::PacketSource},
     ids::ModuleId,
@@ -61,7 +62,7 @@ use tracing::warn;
 use super::{
     ErrorReply, ExplainReply, LogReply, NodeDescription, NodeNames, NodeSnapshot,
     command::command_named,
-    configuration::{self, with_modules},
+    configuration,
     remote::{RemoteError, RemoteNodes},
 };
 use crate::{
@@ -75,7 +76,7 @@ use crate::{
         filter::{FilterReader, FilterStatus},
         store::StoreError,
     },
-    volume::{bandwidth, block, frozen::restoring, quarantine::QuarantineRecords},
+    volume::{bandwidth, frozen::restoring, quarantine::QuarantineRecords},
 };
 
 /// The number of log entries that are returned by default.
@@ -343,15 +344,7 @@ async fn give_command(
         let text = format!("\"{module_command}\" is not an order"); // Stored name.
         return Err(RefusedRequest::not_found(RefusalCode::UnknownCommand, text));
     };
-    // The data path would refuse too, but only after this node had made the other copy outdated.
-    if module_command.is_prim()
-        && let Some(text) = unusable_data(api, name).await
-    {
-        return Err(RefusedRequest::new(StatusCode::CONFLICT, text));
-    }
-    if matches!(module_command, ModuleCommand::Prim { force: false, .. })
-        && let Some(text) = api.peer_restores.objection(name)
-    {
+    if let Some(text) = promotion::objection(api, name, module_command).await {
         return Err(RefusedRequest::new(StatusCode::CONFLICT, text));
     }
     let command = match &query.by {
@@ -359,21 +352,6 @@ async fn give_command(
         None => Command::Module { module, command: module_command },
     };
     give(api, command).await
-}
-
-/// Returns why this node has no data that could be served, if that is quickly known.
-async fn unusable_data(api: &Api, name: &str) -> Option<String> {
-    if restoring::is_unfinished(&api.state_dir, name) {
-        return Some(restoring::UNFINISHED_TEXT.to_owned());
-    }
-    let name = name.to_owned();
-    let absence = with_modules(api.state_dir.clone(), move |modules, membership| {
-        let module = modules.active_named(&name, membership.config());
-        let mut images = module.iter().flat_map(|it| block::image_paths(&it.config));
-        Ok(images.find_map(|image| block::explain_absence(&image)))
-    });
-    // The data disk may hang.
-    tokio::time::timeout(Duration::from_secs(1), absence).await.ok()?.ok()?
 }
 
 /// Sends a command that the node can only accept or refuse, and that returns no data.

@@ -2,7 +2,7 @@
 //!
 //! | request | reply |
 //! |---|---|
-//! | `GET /api/v1/modules/NAME/frozen` | [`FrozenState`] |
+//! | `GET /api/v1/modules/NAME/frozen` | [`FrozenState`]; a refresh delays it by up to 2 s |
 //! | `POST /api/v1/modules/NAME/frozen` with a [`FrozenRequest`] | `null`, or 409 with the reason |
 
 use std::sync::Arc;
@@ -29,7 +29,7 @@ async fn state(
     Segments(name): Segments<String>,
 ) -> Result<Json<FrozenState>, RefusedRequest> {
     module_named(&api, &name).await?;
-    Ok(Json(state_of(&BlockSettings::notes_of(&api.state_dir, &name))))
+    Ok(Json(state_of(&BlockSettings::notes_of(&api.state_dir, &name)).await))
 }
 
 async fn refresh(

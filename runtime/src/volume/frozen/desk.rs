@@ -9,11 +9,16 @@ use std::{
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
     task::Waker,
+    time::Duration,
 };
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
 
+/// How long a question about a running refresh waits for its end. Frequent polling would cost as
+/// much CPU time as the refresh itself.
+const END_WAIT: Duration = Duration::from_secs(2);
 /// The desk of each module, by the module's folder in the state directory.
 static DESKS: Mutex<BTreeMap<PathBuf, Arc<FrozenDesk>>> = Mutex::new(BTreeMap::new());
 
@@ -66,6 +71,7 @@ struct DeskContent {
 #[derive(Debug, Default)]
 pub(super) struct FrozenDesk {
     content: Mutex<DeskContent>,
+    ended: Notify,
     pub(super) has_request: AtomicBool,
     pub(super) copied_bytes: AtomicU64,
     /// Is held during each step. The cancelled step of an earlier role may still be running.
@@ -85,6 +91,7 @@ impl FrozenDesk {
 
     pub(super) fn close(&self) {
         *lock(&self.content) = DeskContent::default();
+        self.ended.notify_waiters();
     }
 
     pub(super) fn take_request(&self) -> Option<FrozenRequest> {
@@ -98,6 +105,7 @@ impl FrozenDesk {
         let mut content = lock(&self.content);
         if content.request.is_none() {
             content.state = state;
+            self.ended.notify_waiters();
         }
     }
 }
@@ -114,8 +122,13 @@ pub fn request_refresh(notes: &Path, request: FrozenRequest) -> bool {
     true
 }
 
-pub fn state_of(notes: &Path) -> FrozenState {
+/// Returns the state of the frozen copy. During a refresh, it first waits a while for the end.
+pub async fn state_of(notes: &Path) -> FrozenState {
     let Some(desk) = lock(&DESKS).get(notes).cloned() else { return FrozenState::Idle };
+    let ended = desk.ended.notified();
+    if matches!(lock(&desk.content).state, FrozenState::Refreshing { .. }) {
+        let _ = tokio::time::timeout(END_WAIT, ended).await;
+    }
     match lock(&desk.content).state.clone() {
         FrozenState::Refreshing { .. } => {
             FrozenState::Refreshing { copied_bytes: desk.copied_bytes.load(Ordering::Relaxed) }
