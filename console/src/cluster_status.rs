@@ -88,7 +88,7 @@ impl ClusterStatus {
         answers.any(|answer| answer.snapshot.is_resync_paused(&module.name))
     }
 
-    /// Returns the state of the restore that keeps the module stopped on one of its nodes.
+    /// Returns the state of the restore that keeps one of the module's nodes from serving.
     pub(crate) fn restore(&self, module: &ModuleOverview) -> Option<RestoreState> {
         let mut answers = module.members.iter().filter_map(|node| self.node(node)?.current());
         answers.find_map(|answer| answer.snapshot.restore(&module.name))

@@ -434,26 +434,30 @@ fn a_forced_primary_is_restored_before_the_other_node_has_followed_it() {
 
 /// Returns a pair whose second node is a forced primary. The first node is stopped and switched
 /// off, and has the only copy of the file `later`.
-fn site_with_forced_primary(disks: Disks) -> BackupSite {
-    let mut site = site_with_changed_files(disks);
+fn site_with_forced_primary() -> BackupSite {
+    let mut site = site_with_changed_files(Disks::Directories);
     site.pair.cluster.power_off(1).expect("a power cut");
     site.does(0, "waitstate ALONE --timeout 60");
     site.shell(0, ">later; sync .");
     for line in ["stop", "waitstop"] {
         site.does(0, line);
     }
+    force_second_node(&mut site);
+    site
+}
+
+fn force_second_node(site: &mut BackupSite) {
     site.pair.cluster.power_off(0).expect("a power cut");
     site.pair.cluster.revive(1).expect("it boots");
     assert!(comes_true(|| site.tries(1, "prim --force").is_ok()));
     site.does(1, "waitstate ALONE --timeout 60");
-    site
 }
 
 #[test]
 #[ignore = "soak: waits for several timeouts"]
 fn a_restore_waits_until_a_node_that_has_missed_a_forced_primary_has_followed_it() {
     need::root();
-    let mut site = site_with_forced_primary(Disks::Directories);
+    let mut site = site_with_forced_primary();
     site.pair.cluster.revive(0).expect("it boots");
     assert!(comes_true(|| site.pair.status(1).is_some_and(|it| it.peers[0].alive)));
     site.refuses_at_once(1, "backup restore --point latest --yes", "has data that this node");
@@ -467,11 +471,13 @@ fn a_restore_waits_until_a_node_that_has_missed_a_forced_primary_has_followed_it
 fn a_forced_primary_serves_again_if_the_other_node_returns_during_its_restore() {
     need::root();
     for is_mixture in [false, true] {
-        let mut site = site_with_forced_primary(Disks::Directories);
+        let mut site = site_with_forced_primary();
         if is_mixture {
             leave_mixture(&site, 1);
             site.pair.cluster.revive(0).expect("it boots");
             site.refuses(1, "waitstate ALONE --timeout 15", "");
+            site.refuses(0, "prim", "gives the restore up");
+            assert!(!site.does(0, "state").contains("changes may be lost"));
             site.shell(1, "chattr -i z");
         } else {
             let mut restore = site.restore_until(1, "is stopped");
@@ -493,21 +499,23 @@ fn a_forced_primary_serves_again_if_the_other_node_returns_during_its_restore() 
 #[ignore = "soak: waits for several timeouts"]
 fn a_node_that_returns_during_a_restore_neither_advises_nor_accepts_prim() {
     need::disks();
-    let mut site = site_with_forced_primary(Disks::Two);
+    let mut site = site_with_changed_files(Disks::Two);
+    site.pair.cluster.power_off(1).expect("a power cut");
+    site.does(0, "waitstate ALONE --timeout 60");
+    force_second_node(&mut site);
     let mut restore = site.restore_until(1, "is stopped");
     site.shell(1, "fsfreeze -f ..");
     let revived = site.pair.cluster.revive(0);
-    let shows = |text| comes_true(|| site.tries(0, "state").is_ok_and(|it| it.contains(text)));
-    let is_informed = shows("node2 is restoring this module");
-    let (stopped, prim) = (site.tries(0, "state"), site.tries(0, "prim"));
-    let waiting = site.tries(0, "start").and(site.tries(0, "waitstate WAIT --timeout 20"));
-    let waiting = waiting.and(site.tries(0, "state"));
+    comes_true(|| site.tries(0, "state").is_ok_and(|it| it.contains("node2 is restoring")));
+    let state = site.tries(0, "waitstate WAIT --timeout 20").and(site.tries(0, "state"));
+    let commands = [(0, "prim"), (0, "start"), (1, "prim"), (1, "start")];
+    let replies = commands.map(|(node, line)| site.tries(node, line));
     site.shell(1, "fsfreeze -u ..");
     revived.expect("it boots");
-    assert!(is_informed && prim.is_err_and(|it| it.contains("havre backup cancel")));
-    for state in [stopped, waiting].map(|it| it.expect("it responds")) {
-        let mut wrong = ["`prim`", "`havre start", "data up to date"].into_iter();
-        assert!(!wrong.any(|it| state.contains(it)), "{state}");
+    let (state, wrong) = (state.expect("it waits"), ["`prim`", "`havre start", "data up to date"]);
+    assert!(!wrong.iter().any(|it| state.contains(it)), "{state}");
+    for reply in replies {
+        assert!(reply.as_ref().is_err_and(|it| it.contains("wait until")), "{reply:?}");
     }
     assert!(restore.wait().expect("it ends").success());
     assert_eq!(site.pair.wait_until_whole(LIMIT).ok(), Some(1));

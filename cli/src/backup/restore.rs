@@ -206,7 +206,7 @@ impl ModuleRestore<'_> {
         running.unlock();
         match running.has_changed_files {
             true => result,
-            false => result.context("nothing was restored, and the data are as they were"),
+            false => result.context("nothing was restored, and the restore has changed no data"),
         }
     }
 }
@@ -356,7 +356,11 @@ impl RunningRestore<'_> {
                  and make sure that the module is started on {peer}.",
                 pair.peer.map_or_else(|| "it is not responding".to_owned(), trouble)
             )),
-            RestoreEnd::PeerCannotBeStopped => bail!("{peer} cannot be stopped: {}", why(pair.own)),
+            RestoreEnd::PeerCannotBeStopped => bail!(
+                "{peer} cannot be stopped: {}. If it has just failed, repeat the restore when \
+                 this node has noticed that",
+                why(pair.own)
+            ),
             RestoreEnd::RunsElsewhere => bail!(
                 "{peer} is not responding, but the witness says that it runs {name}: repair the \
                  network, or give the command there"

@@ -427,7 +427,12 @@ pub(super) async fn cancel(console: &Console, caller: &Caller, module: &str) -> 
     let process = jobs(console).get_mut(module).and_then(|job| job.process.take());
     let Some(process) = process else {
         let node = running_on(console, module).filter(|node| node != console.own_name());
-        let node = node.with_context(|| format!("no backup or restore of {module} is running"))?;
+        let node = node.with_context(|| {
+            format!(
+                "the daemon runs no backup or restore of {module}; to end a `havre backup run`, \
+                 end its process"
+            )
+        })?;
         let client = console.client(&node).on_behalf(&caller.0);
         return Ok(client.post(&format!("{}/{module}/cancel", api::BACKUPS), &()).await?);
     };

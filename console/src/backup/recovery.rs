@@ -14,7 +14,7 @@ use havre_core::{
     },
     time::Instant,
 };
-use havre_runtime::api::routes::Caller;
+use havre_runtime::{api::routes::Caller, volume::frozen::restoring::RECOVERY_CALLER};
 use serde::{Deserialize, Serialize, de::IgnoredAny};
 
 use super::{BackupJobStatus, BackupRequest, api, jobs};
@@ -22,7 +22,6 @@ use crate::{context::Console, exchange};
 
 const RESTART: &str = "backup/restart";
 const RESUME: &str = "backup/resume";
-const CALLER: &str = "interrupted restore";
 
 /// Tells the administrator what follows an interruption.
 pub const PROMISE: &str = "Unless the module already runs on the restored data, it starts again on \
@@ -104,7 +103,7 @@ async fn advance(
 ) -> Result<()> {
     let name = console.own_name();
     let [restart, resume] = [RESTART, RESUME].map(|kind| format!("{kind}/{name}/{module}"));
-    let client = console.client(name).on_behalf(CALLER);
+    let client = console.client(name).on_behalf(RECOVERY_CALLER);
     // The job is asked first, because it changes the notes and the status until it has ended.
     let version = jobs::activity_version(console, module);
     let job_node = jobs::activity(console, module).map_or_else(|| name.to_owned(), |it| it.node);
@@ -137,7 +136,7 @@ async fn advance(
         (Some(RecoveryAction::ForgetRestart), _) => console.shared.remove(&restart).await?,
         (Some(RecoveryAction::ForgetResumption), _) => console.shared.remove(&resume).await?,
         (Some(RecoveryAction::Resume), Some(request)) => {
-            jobs::begin_here(console, &Caller(CALLER.to_owned()), module, request).await?;
+            jobs::begin_here(console, &Caller(RECOVERY_CALLER.to_owned()), module, request).await?;
         }
         _ => {}
     }

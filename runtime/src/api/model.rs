@@ -40,7 +40,7 @@ pub struct NodeSnapshot {
     /// The modules whose data this node is restoring from a restore point.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub restores: Vec<String>,
-    /// The stopped modules whose data a restore on this node has only partly replaced.
+    /// The modules whose data a restore on this node has only partly replaced.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unfinished_restores: Vec<String>,
 }
@@ -68,7 +68,7 @@ impl NodeSnapshot {
         Self { now, node, waits, filters, paused_resyncs, bandwidth, restores, unfinished_restores }
     }
 
-    /// Returns the state of the restore that keeps module `name` stopped on this node.
+    /// Returns the state of the restore that keeps this node from serving module `name`.
     pub fn restore(&self, name: &str) -> Option<RestoreState> {
         let has = |modules: &[String]| modules.iter().any(|it| it == name);
         let unfinished = has(&self.unfinished_restores).then_some(RestoreState::Unfinished);

@@ -316,7 +316,7 @@ async fn command(
     Extension(caller): Extension<Caller>,
 ) -> Result<StatusCode, RefusedRequest> {
     let by = query.by.as_deref().map(checks::checked).transpose()?;
-    let done = give_command(&api, &name, &command, &query).await;
+    let done = give_command(&api, &caller, &name, &command, &query).await;
     let flags = [(query.full, " --fullsync"), (query.force, " --force")];
     let flags: String = flags.iter().filter(|(on, _)| *on).map(|(_, word)| *word).collect();
     let by = by.map_or(String::new(), |by| format!(" -i {by}"));
@@ -335,6 +335,7 @@ fn note_command(api: &Api, caller: &Caller, command: &str, refused: Option<&Refu
 
 async fn give_command(
     api: &Api,
+    caller: &Caller,
     name: &str,
     module_command: &str,
     query: &CommandQuery,
@@ -344,7 +345,7 @@ async fn give_command(
         let text = format!("\"{module_command}\" is not an order"); // Stored name.
         return Err(RefusedRequest::not_found(RefusalCode::UnknownCommand, text));
     };
-    if let Some(text) = promotion::objection(api, name, module_command).await {
+    if let Some(text) = promotion::objection(api, caller, name, module_command).await {
         return Err(RefusedRequest::new(StatusCode::CONFLICT, text));
     }
     let command = match &query.by {

@@ -93,14 +93,14 @@ words! {
         "Eine Wiederherstellung wurde beim Ersetzen der Dateien unterbrochen."
         "Una restauración se interrumpió mientras sustituía los archivos.";
     resume()
-        "Start the application on both servers. It then runs on the former data, or Havre resumes \
-         the restore."
-        "Démarrez l’application sur les deux serveurs. Elle utilisera les anciennes données, ou \
-         Havre reprendra la restauration."
-        "Starten Sie die Anwendung auf beiden Servern. Sie läuft mit den bisherigen Daten, oder \
-         Havre setzt die Wiederherstellung fort."
-        "Inicie la aplicación en ambos servidores. Usará los datos anteriores, o Havre reanudará \
-         la restauración.";
+        "Make sure that the application is started on both servers. It then runs on the former \
+         data, or Havre resumes the restore."
+        "Vérifiez que l’application est démarrée sur les deux serveurs. Elle utilisera les \
+         anciennes données, ou Havre reprendra la restauration."
+        "Stellen Sie sicher, dass die Anwendung auf beiden Servern gestartet ist. Sie läuft dann \
+         mit den bisherigen Daten, oder Havre setzt die Wiederherstellung fort."
+        "Compruebe que la aplicación está iniciada en ambos servidores. Usará los datos \
+         anteriores, o Havre reanudará la restauración.";
     await_restore()
         "Do not start it. It starts by itself when the restore has ended."
         "Ne la démarrez pas. Elle démarrera d’elle-même à la fin de la restauration."

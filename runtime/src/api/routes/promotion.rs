@@ -1,25 +1,47 @@
-//! Refuses `prim` for the reasons that the node's state machine cannot know.
+//! Refuses `start` and `prim` for the reasons that the node's state machine cannot know.
 
 use std::time::Duration;
 
 use havre_core::effect::ModuleCommand;
 
-use super::Api;
+use super::{Api, Caller};
 use crate::{
     api::configuration::with_modules,
-    volume::{block, frozen::restoring},
+    volume::{
+        block::{self, BlockSettings},
+        frozen::restoring::{self, RestoreState},
+    },
 };
 
-/// Returns why the command must not make this node primary.
-pub(super) async fn objection(api: &Api, name: &str, command: ModuleCommand) -> Option<String> {
+/// Returns why the command must not start the module on this node.
+pub(super) async fn objection(
+    api: &Api,
+    caller: &Caller,
+    name: &str,
+    command: ModuleCommand,
+) -> Option<String> {
+    // The job of a cancelled restore keeps its lock for as long as its disk hangs.
+    let is_start = command == ModuleCommand::Start && caller.0 != restoring::RECOVERY_CALLER;
+    if (is_start || command.is_prim())
+        && let Err(why) =
+            restoring::check_not_running(&BlockSettings::notes_of(&api.state_dir, name))
+    {
+        return Some(why.to_string());
+    }
     // The data path would refuse too, but only after this node had made the other copy outdated.
     if command.is_prim()
         && let Some(text) = unusable_data(api, name).await
     {
         return Some(text);
     }
-    let is_unforced = matches!(command, ModuleCommand::Prim { force: false, .. });
-    api.peer_restores.objection(name).filter(|_| is_unforced)
+    let (state, advice) = api.peer_restores.advice(name)?;
+    match command {
+        ModuleCommand::Prim { force: false, .. } => Some(format!(
+            "{advice}. `prim --force` gives the restore up, and serves this node's data even if \
+             they are outdated"
+        )),
+        _ => (is_start && state == RestoreState::Running).then_some(advice),
+    }
 }
 
 /// Returns why this node has no data that could be served, if that is quickly known.

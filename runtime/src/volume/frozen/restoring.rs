@@ -12,7 +12,7 @@ use std::{
 
 use havre_core::{
     generation::CopyState,
-    status::{ReasonCode, State, WaitReason},
+    status::{State, WaitReason},
 };
 use havre_replication::frozen::restore::RestoreMark;
 
@@ -30,9 +30,11 @@ const NOTE: &str = "restore-unfinished";
 pub const UNFINISHED_TEXT: &str = "a restore on this node is unfinished, so its copy holds a \
     mixture of old and restored files: start the module on both nodes. It then runs on the other \
     node's data, or Havre resumes the restore if that node lacks them";
+/// The name under which the recovery from an interrupted restore gives its commands.
+pub const RECOVERY_CALLER: &str = "interrupted restore";
 const RUNNING_TEXT: &str = "a restore is running on this node: wait until it has ended";
 
-/// The state of a restore that keeps the module stopped on its node.
+/// The state of a restore that keeps its node from serving.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RestoreState {
     Running,
@@ -55,26 +57,19 @@ impl PeerRestores {
     }
 
     /// Returns the state of the other node's restore, and what the administrator should do.
-    fn advice(&self, module: &str) -> Option<(RestoreState, String)> {
+    pub fn advice(&self, module: &str) -> Option<(RestoreState, String)> {
         let (node, state) = desk::lock(&self.0).get(module)?.clone();
         let text = match state {
             RestoreState::Running => format!(
                 "{node} is restoring this module: wait until the restore has ended, or end it \
                  with `havre backup cancel -m {module}`"
             ),
-            RestoreState::Unfinished => {
-                format!("a restore on {node} is unfinished: start the module on both nodes")
-            }
+            RestoreState::Unfinished => format!(
+                "a restore on {node} is unfinished: make sure that the module is started on both \
+                 nodes. Havre then resumes the restore, unless this node has the former data"
+            ),
         };
         Some((state, text))
-    }
-
-    /// Returns why this node should not be made primary. It would serve data that may be older than
-    /// those that the restore is replacing.
-    pub fn objection(&self, module: &str) -> Option<String> {
-        let (state, text) = self.advice(module)?;
-        (state == RestoreState::Running)
-            .then(|| format!("{text}. `prim --force` defeats the restore with this node's data"))
     }
 }
 
@@ -96,24 +91,36 @@ pub fn is_unfinished(state_dir: &Path, module: &str) -> bool {
 pub fn correct(state_dir: &Path, peers: &PeerRestores, snapshot: &mut NodeSnapshot) {
     let is_idle = |state| matches!(state, State::Stop | State::Wait);
     for module in snapshot.node.modules.iter_mut().filter(|module| is_idle(module.state)) {
-        let Some((_, advice)) = peers.advice(&module.name) else { continue };
-        snapshot.waits.insert(module.name.clone(), advice);
-        if let Some(wait) = &mut module.wait {
-            *wait = WaitReason::PeerNotReady;
-            (module.reason, module.reason_code) = (wait.clone().into(), Some(ReasonCode::Waits));
+        let (name, is_stopped) = (&module.name, module.state == State::Stop);
+        // The field `wait` stays, because the recovery of the other node depends on it.
+        if let Some((state, advice)) = peers.advice(name)
+            && (state == RestoreState::Running || module.wait.as_ref().is_none_or(is_about_copies))
+        {
+            snapshot.waits.insert(name.clone(), advice);
+            if !is_stopped {
+                module.reason = WaitReason::PeerNotReady.into();
+            }
         }
-    }
-    for module in snapshot.node.modules.iter_mut().filter(|module| module.state == State::Stop) {
-        if is_unfinished(state_dir, &module.name) {
-            (module.up_to_date, module.lineage.copy) = (false, CopyState::Inconsistent);
-            module.problem = Some(UNFINISHED_TEXT.to_owned());
-            snapshot.unfinished_restores.push(module.name.clone());
+        if is_unfinished(state_dir, name) {
+            snapshot.unfinished_restores.push(name.clone());
+            // A started module has found the mark itself.
+            if is_stopped {
+                (module.up_to_date, module.lineage.copy) = (false, CopyState::Inconsistent);
+                module.problem = Some(UNFINISHED_TEXT.to_owned());
+            }
         }
-        if check_not_running(&BlockSettings::notes_of(state_dir, &module.name)).is_err() {
+        if check_not_running(&BlockSettings::notes_of(state_dir, name)).is_err() {
             module.problem = Some(RUNNING_TEXT.to_owned());
-            snapshot.restores.push(module.name.clone());
+            snapshot.restores.push(name.clone());
         }
     }
+}
+
+/// Returns whether a node waits only because it has compared its copy with the other node's.
+const fn is_about_copies(wait: &WaitReason) -> bool {
+    use WaitReason as W;
+    matches!(wait, W::NotUpToDate | W::NeverStarted | W::PeerNotReady | W::InconsistentCopy)
+        || matches!(wait, W::NotInSync | W::Diverged)
 }
 
 /// Keeps the module from starting on this node until the file is closed. `notes` is the module's
