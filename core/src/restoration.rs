@@ -93,6 +93,9 @@ pub enum RestoreEnd {
     NoEffect,
     /// The restore is given up, because the peer has continued since the interruption.
     Superseded,
+    /// The restore is not resumed. An administrator has rejected the peer's data, but without a
+    /// witness the peer may have served them since.
+    NeedsChoice,
     /// The restore is not resumed now, because the module no longer waits.
     Suspended,
     ApplicationFails,
@@ -181,10 +184,13 @@ impl<'a> PairView<'a> {
         self.own.safeguards.iter().any(|it| it.arbiter == Arbiter::Witness)
     }
 
-    /// Returns whether the peer's data take precedence over those that a restore has replaced.
-    fn is_superseded(self) -> bool {
-        let is_own_chosen = |peer: &ModuleStatus| self.own.lineage.is_chosen_over(&peer.lineage);
-        self.has_diverged() && !(self.has_witness() && self.peer.is_some_and(is_own_chosen))
+    /// Returns how a resumed restore ends if the peer's diverged data stand in its way.
+    fn conflict(self) -> Option<RestoreEnd> {
+        let peer = self.peer.filter(|_| self.has_diverged())?;
+        match self.own.lineage.is_chosen_over(&peer.lineage) {
+            false => Some(RestoreEnd::Superseded),
+            true => (!self.has_witness()).then_some(RestoreEnd::NeedsChoice),
+        }
     }
 
     fn is_idle(self) -> bool {
@@ -222,12 +228,16 @@ impl RestoreSequence {
         if let Some(action) = self.due.pop_front() {
             return action;
         }
+        let conflict = pair.conflict().filter(|_| self.start != RestoreStart::Requested);
         match self.stage {
             _ if self.is_suspended(pair.own) => RestoreAction::End(RestoreEnd::Suspended),
-            // This node would otherwise protect its former data, which the restore has replaced.
             RestoreStage::Beginning | RestoreStage::Replaced
-                if self.start != RestoreStart::Requested && pair.is_superseded() =>
+                if conflict == Some(RestoreEnd::NeedsChoice) =>
             {
+                RestoreAction::End(RestoreEnd::NeedsChoice)
+            }
+            // This node would otherwise protect its former data, which the restore has replaced.
+            RestoreStage::Beginning | RestoreStage::Replaced if conflict.is_some() => {
                 self.due.push_back(RestoreAction::End(RestoreEnd::Superseded));
                 RestoreAction::Give(RestoreSide::Own, ModuleCommand::Second { full_resync: true })
             }

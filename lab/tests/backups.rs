@@ -523,6 +523,28 @@ fn a_node_that_returns_during_a_restore_neither_advises_nor_accepts_prim() {
 }
 
 #[test]
+#[ignore = "soak: waits for several timeouts"]
+fn without_a_witness_an_interrupted_restore_never_falls_back_to_rejected_data() {
+    need::root();
+    let mut site = site_with_changed_files(Disks::Directories);
+    site.does(0, "cluster remove-witness");
+    for line in ["stop", "waitstop"] {
+        site.does(1, line);
+    }
+    site.does(0, "waitstate ALONE --timeout 60");
+    site.shell(0, ">rejected; sync .");
+    site.pair.cluster.power_off(1).expect("a power cut");
+    force_second_node(&mut site);
+    leave_mixture(&site, 1);
+    site.pair.cluster.revive(0).expect("it boots");
+    assert!(comes_true(|| site.does(1, "cmdlog").contains("has data of its own")));
+    site.refuses(0, "waitstate ALONE --timeout 10", "");
+    site.shell(1, "chattr -i z");
+    assert!(comes_true(|| site.tries(1, "backup restore --point latest --yes").is_ok()));
+    assert_eq!(site.shell(0, "[ ! -e rejected ]; cat a z"), "old\nold\n");
+}
+
+#[test]
 #[ignore = "soak: waits until a node counts as lost"]
 fn the_other_node_continues_if_the_restoring_node_loses_power() {
     need::root();

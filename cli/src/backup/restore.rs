@@ -374,6 +374,11 @@ impl RunningRestore<'_> {
             RestoreEnd::Superseded => bail!(
                 "the restore is given up, because {peer} has run {name} since the interruption"
             ),
+            RestoreEnd::NeedsChoice => bail!(
+                "the restore is not resumed, because {peer} has data of its own, and may have run \
+                 {name} since this node was forced: repeat `havre backup restore` here, or run \
+                 `havre prim --force -m {name}` on {peer} to keep that node's data"
+            ),
             RestoreEnd::Suspended => {
                 bail!("the restore is not resumed now, because {name} was stopped or has started")
             }

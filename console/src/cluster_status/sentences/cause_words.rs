@@ -94,13 +94,16 @@ words! {
         "Una restauración se interrumpió mientras sustituía los archivos.";
     resume()
         "Make sure that the application is started on both servers. It then runs on the former \
-         data, or Havre resumes the restore."
+         data, or Havre resumes the restore. If nothing happens, the command log says why."
         "Vérifiez que l’application est démarrée sur les deux serveurs. Elle utilisera les \
-         anciennes données, ou Havre reprendra la restauration."
+         anciennes données, ou Havre reprendra la restauration. Si rien ne se passe, le journal \
+         des commandes en donne la raison."
         "Stellen Sie sicher, dass die Anwendung auf beiden Servern gestartet ist. Sie läuft dann \
-         mit den bisherigen Daten, oder Havre setzt die Wiederherstellung fort."
+         mit den bisherigen Daten, oder Havre setzt die Wiederherstellung fort. Geschieht \
+         nichts, nennt das Befehlsprotokoll den Grund."
         "Compruebe que la aplicación está iniciada en ambos servidores. Usará los datos \
-         anteriores, o Havre reanudará la restauración.";
+         anteriores, o Havre reanudará la restauración. Si no ocurre nada, el registro de \
+         comandos indica el motivo.";
     await_restore()
         "Do not start it. It starts by itself when the restore has ended."
         "Ne la démarrez pas. Elle démarrera d’elle-même à la fin de la restauration."

@@ -66,7 +66,8 @@ impl PeerRestores {
             ),
             RestoreState::Unfinished => format!(
                 "a restore on {node} is unfinished: make sure that the module is started on both \
-                 nodes. Havre then resumes the restore, unless this node has the former data"
+                 nodes. Havre then resumes the restore, unless this node has the former data. If \
+                 nothing happens, `havre cmdlog` on {node} says why"
             ),
         };
         Some((state, text))
