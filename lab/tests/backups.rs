@@ -540,8 +540,9 @@ fn without_a_witness_an_interrupted_restore_never_falls_back_to_rejected_data() 
     assert!(comes_true(|| site.does(1, "cmdlog").contains("has data of its own")));
     site.refuses(0, "waitstate ALONE --timeout 10", "");
     site.shell(1, "chattr -i z");
-    assert!(comes_true(|| site.tries(1, "backup restore --point latest --yes").is_ok()));
+    assert!(comes_true(|| site.tries(1, "backup restore --point latest --no-save --yes").is_ok()));
     assert_eq!(site.shell(0, "[ ! -e rejected ]; cat a z"), "old\nold\n");
+    assert_eq!(site.shell(0, "find .havre -name rejected | wc -l"), "1\n");
 }
 
 #[test]

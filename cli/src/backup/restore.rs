@@ -128,6 +128,7 @@ impl ModuleRestore<'_> {
         for left in left.directories {
             step(format!("{} is not backed up, so it stays as it is.", left.display()));
         }
+        step(format!("The restore runs on {}.", module.membership.name()));
         if self.point.is_none() {
             let time = shown_time(data.frozen_time()?);
             step(format!("The frozen copy was completed at {time} UTC."));

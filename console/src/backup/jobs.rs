@@ -10,7 +10,10 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
-use havre_core::status::{ModuleStatus, Phase, Refusal, RefusalCode, State};
+use havre_core::{
+    generation::{Relation, compare},
+    status::{ModuleStatus, Phase, Refusal, RefusalCode, State},
+};
 use havre_runtime::{
     api::{client::ClientError, routes::Caller},
     events::time::now_ms,
@@ -212,6 +215,11 @@ pub(crate) async fn begin(
 ) -> Result<String> {
     let (status, own) = (console.cluster_status(), console.own_name());
     status.module(module).with_context(|| format!("there is no module \"{module}\""))?;
+    // A restore overwrites its own node's data, and only the other node quarantines its files.
+    let has_diverged = |other: &ModuleStatus| {
+        let relation = status.status(own, module).map(|it| compare(&it.lineage, &other.lineage));
+        matches!(relation, Some(Relation::Diverged | Relation::Unrelated))
+    };
     let node = match request.task {
         BackupTask::Point { .. } | BackupTask::Proof => {
             maker(&status, module).with_context(|| {
@@ -224,7 +232,7 @@ pub(crate) async fn begin(
             .then_some(own)
             .or_else(|| member_with(&status, module, &is_primary))
             .or_else(|| status.status(own, module).filter(|it| it.up_to_date).map(|_| own))
-            .or_else(|| member_with(&status, module, &|it| it.up_to_date))
+            .or_else(|| member_with(&status, module, &|it| it.up_to_date && !has_diverged(it)))
             .unwrap_or(own),
         BackupTask::Restore { point: None, .. }
         | BackupTask::Resume { .. }
