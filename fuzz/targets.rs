@@ -144,18 +144,9 @@ pub(crate) fn api(bytes: &[u8]) {
         // No log is open either.
         let log = LogHandle::default();
         let filters = FilterReader::none();
-        let (neighbours, peer_restores, console) = Default::default();
-        let api = Api {
-            inbox,
-            state_dir,
-            clock,
-            reload,
-            log,
-            filters,
-            neighbours,
-            peer_restores,
-            console,
-        };
+        let (neighbours, restores, console) = Default::default();
+        let api =
+            Api { inbox, state_dir, clock, reload, log, filters, neighbours, restores, console };
         let routes = TowerToHyperService::new(node_routes(api));
         let answer = hyper::service::Service::call(&routes, request).await;
         let status = answer.expect("routes always answer").status();

@@ -8,13 +8,13 @@ pub(crate) mod sentences;
 use std::{sync::Arc, time::Instant};
 
 use havre_core::{
+    restoration::admission::RestoreState,
     status::ModuleStatus,
     verdict::{Protection, Responsible, Verdict, VerdictAdvice},
 };
 use havre_runtime::{
     api::{NodeDescription, NodeSnapshot},
     packages::InstalledModule,
-    volume::frozen::restoring::RestoreState,
 };
 
 /// The cluster as this node knows it.

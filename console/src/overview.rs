@@ -6,8 +6,10 @@ pub(crate) mod words;
 use std::time::Duration;
 
 use axum::routing::get;
-use havre_core::verdict::{Protection, VerdictCause};
-use havre_runtime::volume::frozen::restoring::RestoreState;
+use havre_core::{
+    restoration::admission::RestoreState,
+    verdict::{Protection, VerdictCause},
+};
 use maud::{Markup, html};
 
 use crate::{

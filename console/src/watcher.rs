@@ -21,7 +21,6 @@ use havre_runtime::{
     api::{NodeDescription, NodeSnapshot},
     events::time::now_ms,
     packages::ModuleFolders,
-    volume::frozen::restoring,
 };
 use tokio::{
     sync::{Notify, mpsc},
@@ -66,7 +65,7 @@ pub(crate) async fn keep(console: Arc<Console>) {
     while receiver.recv_many(&mut batch, EVENTS_MAX).await > 0 {
         let cluster_status = Arc::new(draft.draw(batch.drain(..), Instant::now(), now_ms()));
         let peers = cluster_status.nodes.iter().filter(|node| node.name != console.own_name());
-        console.api.peer_restores.update(peers.filter_map(|node| Some(&*node.current()?.snapshot)));
+        console.api.restores.set_peers(peers.filter_map(|node| Some(&*node.current()?.snapshot)));
         console.status_updates.send_if_modified(|shown| {
             std::mem::replace(shown, cluster_status).revision != shown.revision
         });
@@ -104,7 +103,7 @@ async fn follow_agent(
             reread.notify_one();
         }
         let mut snapshot = NodeSnapshot::of(now, status);
-        restoring::correct(console.state_dir(), &console.api.peer_restores, &mut snapshot);
+        console.api.restores.correct(console.state_dir(), &mut snapshot);
         let (snapshot, about) = (Arc::new(snapshot), about.clone());
         let answer = NodeAnswer { snapshot, about, confirmed, taken_ms, clock_offset_ms: Some(0) };
         report(Ok(answer)).await.ok()?;

@@ -203,6 +203,14 @@ mutants! {
     RestoreDiscardsUnsaved,
     /// A forced primary that was stopped, as by a restore, no longer wins over its former peer.
     RestoreForgetsChoice,
+    /// A restore counts as running for as long as the process of its cancelled job hangs.
+    RestoreOutlivesJob,
+    /// The peer of a restoring node accepts `start` and `prim`.
+    RestoreUnknownToPeer,
+    /// An interrupted restore falls back to the copy that an administrator has rejected.
+    RestoreServesRejected,
+    /// A restore is passed on to a node whose diverged data exist nowhere else.
+    RestoreOverwritesDiverged,
 }
 
 #[cfg(feature = "mutants")]

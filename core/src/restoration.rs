@@ -8,6 +8,7 @@
 //!   note, stop both nodes -> save, unpack -> note, replace the files -> serve -> resync the peer
 //! ```
 
+pub mod admission;
 pub mod recovery;
 
 use std::{collections::VecDeque, time::Duration};
@@ -189,6 +190,9 @@ impl<'a> PairView<'a> {
         let peer = self.peer.filter(|_| self.has_diverged())?;
         match self.own.lineage.is_chosen_over(&peer.lineage) {
             false => Some(RestoreEnd::Superseded),
+            true if !self.has_witness() && mutant::active(Mutant::RestoreServesRejected) => {
+                Some(RestoreEnd::Superseded)
+            }
             true => (!self.has_witness()).then_some(RestoreEnd::NeedsChoice),
         }
     }

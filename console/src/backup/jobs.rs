@@ -11,7 +11,7 @@ use std::{
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use havre_core::{
-    generation::{Relation, compare},
+    restoration::admission::restoring_node,
     status::{ModuleStatus, Phase, Refusal, RefusalCode, State},
 };
 use havre_runtime::{
@@ -214,26 +214,19 @@ pub(crate) async fn begin(
     request: BackupRequest,
 ) -> Result<String> {
     let (status, own) = (console.cluster_status(), console.own_name());
-    status.module(module).with_context(|| format!("there is no module \"{module}\""))?;
-    // A restore overwrites its own node's data, and only the other node quarantines its files.
-    let has_diverged = |other: &ModuleStatus| {
-        let relation = status.status(own, module).map(|it| compare(&it.lineage, &other.lineage));
-        matches!(relation, Some(Relation::Diverged | Relation::Unrelated))
-    };
+    let found = status.module(module);
+    let members = &found.with_context(|| format!("there is no module \"{module}\""))?.members;
     let node = match request.task {
         BackupTask::Point { .. } | BackupTask::Proof => {
             maker(&status, module).with_context(|| {
                 format!("{module} is not running: start it to make a restore point")
             })?
         }
-        BackupTask::Restore { point: Some(_), .. } => status
-            .status(own, module)
-            .is_some_and(is_primary)
-            .then_some(own)
-            .or_else(|| member_with(&status, module, &is_primary))
-            .or_else(|| status.status(own, module).filter(|it| it.up_to_date).map(|_| own))
-            .or_else(|| member_with(&status, module, &|it| it.up_to_date && !has_diverged(it)))
-            .unwrap_or(own),
+        BackupTask::Restore { point: Some(_), .. } => {
+            let members = members.iter().map(String::as_str);
+            let members = members.filter_map(|node| Some((node, status.status(node, module)?)));
+            restoring_node(own, &Vec::from_iter(members))
+        }
         BackupTask::Restore { point: None, .. }
         | BackupTask::Resume { .. }
         | BackupTask::Extract { .. } => own,
@@ -311,7 +304,9 @@ async fn supervise(
     }
     // The caller may have stopped waiting.
     let _ = recorded.send(());
+    console.api.restores.set_job(module, activity.is_restore);
     let failure = run(&console, &job, activity.makes_point).await.err().map(|it| format!("{it:#}"));
+    console.api.restores.set_job(module, false);
     let what = match job.task {
         BackupTask::Point { .. } | BackupTask::Proof => "now",
         BackupTask::Restore { .. } | BackupTask::Resume { .. } | BackupTask::Extract { .. } => {

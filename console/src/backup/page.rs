@@ -76,13 +76,12 @@ pub(crate) fn link(visit: &Visit, module: &ModuleOverview) -> Markup {
 /// Renders the age of the newest point, if the application has points or a schedule.
 pub(crate) fn notice(visit: &Visit, module: &str) -> Markup {
     let summary = plan::summary(&visit.console, module);
-    let is_used = summary.plan.is_some() || summary.newest.is_some();
-    html! { @if is_used { (age(visit.language, &summary)) } }
+    html! { @if summary.is_worth_showing() { (age(visit.language, &summary)) } }
 }
 
 fn age(l: Language, summary: &BackupSummary) -> Markup {
     let tone = match (&summary.plan, &summary.newest) {
-        _ if summary.needs_attention() => Tone::Warn,
+        _ if summary.needs_attention() || summary.restore_failure.is_some() => Tone::Warn,
         (Some(_), Some(_)) => Tone::Ok,
         _ => Tone::Off,
     };
@@ -159,7 +158,8 @@ fn state(
         section #state .card data-region data-refresh[job.running] {
             (age(l, summary))
             @for step in job.steps.iter().chain(&job.progress) { p.help lang="en" { (step) } }
-            @if let Some(why) = &job.failure {
+            @if summary.restore_failure.is_some() {
+            } @else if let Some(why) = &job.failure {
                 (note(Tone::Bad, html! { span lang="en" { (why) } }))
             } @else if let Some(failure) = jobs::restore_failure(&visit.console, name) {
                 (note(Tone::Bad, html! {

@@ -10,7 +10,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    BackupRequest, BackupTask, jobs, points::RestorePoint, recovery::Recoveries, repository, words,
+    BackupRequest, BackupTask, jobs,
+    points::RestorePoint,
+    recovery::{self, Recoveries},
+    repository, words,
 };
 use crate::{context::Console, words::Language};
 
@@ -50,6 +53,10 @@ pub struct BackupSummary {
     pub failure: Option<String>,
     /// Whether three intervals have passed without a point.
     pub is_overdue: bool,
+    /// Why the last attempt at a restore has failed, if the application is down because that
+    /// restore is unfinished.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore_failure: Option<String>,
 }
 
 impl BackupSummary {
@@ -64,7 +71,12 @@ impl BackupSummary {
         }];
         sentences.extend(self.is_overdue.then(|| words::is_overdue(l)));
         sentences.extend(self.failure.as_ref().map(|why| words::has_failed(l, why)));
+        sentences.extend(self.restore_failure.as_ref().map(|why| words::cannot_resume(l, why)));
         sentences.join(" ")
+    }
+
+    pub(super) const fn is_worth_showing(&self) -> bool {
+        self.plan.is_some() || self.newest.is_some() || self.restore_failure.is_some()
     }
 
     pub(crate) const fn needs_attention(&self) -> bool {
@@ -98,19 +110,24 @@ pub(crate) fn summary(console: &Console, module: &str) -> BackupSummary {
         let since_ms = newest.as_ref().map_or(plan.since_ms, |it| it.time_ms);
         now_ms().abs_diff(since_ms) > MISSED_INTERVALS * plan.every_s * 1_000
     });
+    let is_down =
+        console.cluster_status().module(module).is_some_and(|it| it.verdict.serving.is_empty());
+    let restore_failure = jobs::restore_failure(console, module)
+        .filter(|_| is_down && recovery::is_pending(console, module));
     BackupSummary {
         plan,
         newest,
         failure: console.shared.get(&jobs::failure_key(module)),
         is_overdue,
+        restore_failure: restore_failure.map(|it| it.why),
     }
 }
 
-/// Returns the summaries of the modules that have a schedule or a point.
+/// Returns the summaries of the modules that have anything to show.
 pub(crate) fn summaries(console: &Console) -> BTreeMap<String, BackupSummary> {
     let status = console.cluster_status();
     let all = status.modules.iter().map(|it| (it.name.clone(), summary(console, &it.name)));
-    all.filter(|(_, it)| it.plan.is_some() || it.newest.is_some()).collect()
+    all.filter(|(_, it)| it.is_worth_showing()).collect()
 }
 
 pub(super) async fn set(

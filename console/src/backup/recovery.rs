@@ -14,7 +14,7 @@ use havre_core::{
     },
     time::Instant,
 };
-use havre_runtime::{api::routes::Caller, volume::frozen::restoring::RECOVERY_CALLER};
+use havre_runtime::api::routes::Caller;
 use serde::{Deserialize, Serialize, de::IgnoredAny};
 
 use super::{BackupJobStatus, BackupRequest, api, jobs};
@@ -22,6 +22,8 @@ use crate::{context::Console, exchange};
 
 const RESTART: &str = "backup/restart";
 const RESUME: &str = "backup/resume";
+/// The name under which the recovery gives its commands.
+const RECOVERY_CALLER: &str = "interrupted restore";
 
 /// Tells the administrator what follows an interruption.
 pub const PROMISE: &str = "Unless the module already runs on the restored data, it starts again on \
@@ -61,6 +63,12 @@ pub(super) async fn store(console: &Console, module: &str, note: RestoreNote) ->
         tracing::warn!(%error, module, "cannot remove the note of a restore");
     }
     Ok(())
+}
+
+/// Returns whether any node has a restore of this module that it may have to resume.
+pub(super) fn is_pending(console: &Console, module: &str) -> bool {
+    let note = |node| console.shared.get::<IgnoredAny>(&format!("{RESUME}/{node}/{module}"));
+    console.nodes().iter().any(|node| note(node).is_some())
 }
 
 /// The recovery of each module that has a note on this node.

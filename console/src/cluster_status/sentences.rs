@@ -13,11 +13,11 @@ use std::time::Duration;
 
 use havre_core::{
     generation::CopyState,
+    restoration::admission::RestoreState,
     status::{ModuleStatus, ReasonCode, State, WaitReason},
     verdict::{DataChoice, Protection, Verdict, VerdictAdvice, VerdictCause},
 };
 pub(crate) use havre_runtime::api::VerdictSentences;
-use havre_runtime::volume::frozen::restoring::RestoreState;
 
 use super::{ClusterStatus, ModuleOverview};
 use crate::words::Language;

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use havre_core::{
     config::difference::ConfigurationChange,
     filter::explain::Explanation,
+    restoration::admission::RestoreState,
     status::{NodeStatus, Refusal, RefusalCode, WaitReason, older_daemons},
     time::Instant,
     verdict::Verdict,
@@ -13,9 +14,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    events::log::LogEntry,
-    system::filter::FilterStatus,
-    volume::{bandwidth::ModuleBandwidth, frozen::restoring::RestoreState},
+    events::log::LogEntry, system::filter::FilterStatus, volume::bandwidth::ModuleBandwidth,
 };
 
 /// The state of a node.

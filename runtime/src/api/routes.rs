@@ -76,7 +76,7 @@ use crate::{
         filter::{FilterReader, FilterStatus},
         store::StoreError,
     },
-    volume::{bandwidth, frozen::restoring, quarantine::QuarantineRecords},
+    volume::{bandwidth, frozen::restoring::KnownRestores, quarantine::QuarantineRecords},
 };
 
 /// The number of log entries that are returned by default.
@@ -131,7 +131,7 @@ pub struct Api {
     pub filters: FilterReader,
     /// The client for the other nodes. It is `None` if the daemon runs with `--admin-port off`.
     pub neighbours: Option<Arc<RemoteNodes>>,
-    pub peer_restores: restoring::PeerRestores,
+    pub restores: Arc<KnownRestores>,
     /// The routes that the console adds.
     pub console: Router,
 }
@@ -254,7 +254,7 @@ async fn status(State(api): State<Arc<Api>>) -> Result<Json<NodeSnapshot>, Refus
     let used = modules.filter_map(|it| Some((it.name.clone(), bandwidth::of(it.module)?)));
     let (bandwidth, now) = (used.collect(), (api.clock)());
     let mut snapshot = NodeSnapshot::of(now, node);
-    restoring::correct(&api.state_dir, &api.peer_restores, &mut snapshot);
+    api.restores.correct(&api.state_dir, &mut snapshot);
     Ok(Json(NodeSnapshot { filters, paused_resyncs, bandwidth, ..snapshot }))
 }
 
@@ -316,7 +316,7 @@ async fn command(
     Extension(caller): Extension<Caller>,
 ) -> Result<StatusCode, RefusedRequest> {
     let by = query.by.as_deref().map(checks::checked).transpose()?;
-    let done = give_command(&api, &caller, &name, &command, &query).await;
+    let done = give_command(&api, &name, &command, &query).await;
     let flags = [(query.full, " --fullsync"), (query.force, " --force")];
     let flags: String = flags.iter().filter(|(on, _)| *on).map(|(_, word)| *word).collect();
     let by = by.map_or(String::new(), |by| format!(" -i {by}"));
@@ -335,7 +335,6 @@ fn note_command(api: &Api, caller: &Caller, command: &str, refused: Option<&Refu
 
 async fn give_command(
     api: &Api,
-    caller: &Caller,
     name: &str,
     module_command: &str,
     query: &CommandQuery,
@@ -345,7 +344,7 @@ async fn give_command(
         let text = format!("\"{module_command}\" is not an order"); // Stored name.
         return Err(RefusedRequest::not_found(RefusalCode::UnknownCommand, text));
     };
-    if let Some(text) = promotion::objection(api, caller, name, module_command).await {
+    if let Some(text) = promotion::objection(api, name, module_command).await {
         return Err(RefusedRequest::new(StatusCode::CONFLICT, text));
     }
     let command = match &query.by {

@@ -233,7 +233,7 @@ async fn serve<P: Platform>(platform: &P, state_dir: &Path, ports: Ports) -> Res
         log: log.clone(),
         filters: live.os.filters(),
         neighbours,
-        peer_restores: Default::default(),
+        restores: Default::default(),
         console: Router::new(),
     };
     let (switch, switches) = mpsc::unbounded_channel();

@@ -1,14 +1,17 @@
 //! Restores a simulated mirror, and interrupts the restore with faults. The nodes run their real
 //! state machines, and [`havre_core::restoration`] makes the decisions of the job and the recovery.
 //!
-//! Besides the usual invariants, five are checked:
+//! Besides the usual invariants, these are checked:
 //!
 //! 1. When the faults have ended, the mirror becomes protected without an administrator.
 //! 2. Restored data never replace a write that was acknowledged after the present data were saved.
 //! 3. A restore reports success only if its data are served.
 //! 4. The peer may discard its former data only if they equal the saved data.
 //! 5. In a split brain, a resumed restore gives way to a peer that was forced in the meantime.
+//! 6. Only `prim --force` defeats a running restore, and a restore that has ended refuses no start.
+//! 7. Diverged data are neither served after an administrator has rejected them, nor overwritten.
 
+mod administrator;
 mod job;
 
 use std::time::Duration;
@@ -89,6 +92,8 @@ struct RestoreRun<'a> {
     saved_at: Option<SimTime>,
     peer_acked_at: Option<SimTime>,
     has_taken_effect: bool,
+    /// Whether the process of a job that has ended still holds its lock.
+    is_lock_left: bool,
     /// Whether an administrator has stopped the peer, and starts it only when the application runs.
     is_peer_stopped: bool,
     /// Whether the network was cut although there is no witness.
@@ -121,6 +126,7 @@ pub fn run(seed: u64, tally: &mut RestoreTally) -> Result<(), RestoreFinding> {
         saved_at: None,
         peer_acked_at: None,
         has_taken_effect: false,
+        is_lock_left: false,
         is_peer_stopped: false,
         has_split: false,
         turns: 0,
@@ -138,6 +144,21 @@ impl RestoreRun<'_> {
     fn play(&mut self) {
         self.direct.begin();
         self.wait_until_protected();
+        self.host = self.direct.primary().unwrap_or(HostId::A);
+        match self.rng.below(16) {
+            0 => self.start_impatiently(),
+            1 => self.cancel_on_hung_disk(),
+            2 | 3 if !self.has_witness() => self.repeat_after_rejection(),
+            _ => self.restore_with_faults(),
+        }
+        self.direct.end_faults();
+        self.wait_until_protected();
+        self.direct.client.on = false;
+        self.pass(RECOVERY_TURNS * 2);
+        self.direct.control.settled = true;
+    }
+
+    fn restore_with_faults(&mut self) {
         self.begin_restore();
         for _ in 0..self.rng.below(4) {
             // Most faults strike a job, and the others strike the recovery.
@@ -146,11 +167,6 @@ impl RestoreRun<'_> {
             self.strike();
         }
         (0..self.rng.below(400)).for_each(|_| self.turn());
-        self.direct.end_faults();
-        self.wait_until_protected();
-        self.direct.client.on = false;
-        self.pass(RECOVERY_TURNS * 2);
-        self.direct.control.settled = true;
     }
 
     fn wait_until_protected(&mut self) {
@@ -177,8 +193,7 @@ impl RestoreRun<'_> {
 
     /// Begins the restore on the secondary, or on the primary, which may be alone or forced.
     fn begin_restore(&mut self) {
-        let primary = self.direct.primary().unwrap_or(HostId::A);
-        self.host = primary;
+        let primary = self.host;
         match self.rng.below(5) {
             0 => {
                 self.direct.power_fails(primary.other());
@@ -374,7 +389,11 @@ impl RestoreRun<'_> {
         };
         let Some(action) = console.recovery.1.next(now, facts) else { return };
         match (action, self.mark) {
-            (RecoveryAction::Give(command), _) => self.direct.command(host, command),
+            (RecoveryAction::Give(command), _) => {
+                if !self.give(host, command) {
+                    self.consoles[host.index()].recovery.1 = RestoreRecovery::default();
+                }
+            }
             (RecoveryAction::ForgetRestart, _) => console.restart_note = None,
             (RecoveryAction::Resume, Some(start)) => {
                 self.tally.resumed += 1;

@@ -110,18 +110,9 @@ fn with_api(test: impl AsyncFnOnce(AdminClient, &Path)) {
         let reporter = reporter.expect("logs");
         let log = reporter.handle();
         let filters = FilterReader::new(|_| Ok(vec![filter()]));
-        let (neighbours, peer_restores, console) = Default::default();
-        let api = Api {
-            inbox,
-            state_dir,
-            clock,
-            reload,
-            log,
-            filters,
-            neighbours,
-            peer_restores,
-            console,
-        };
+        let (neighbours, restores, console) = Default::default();
+        let api =
+            Api { inbox, state_dir, clock, reload, log, filters, neighbours, restores, console };
         let listener = local::listen(&local::socket(dir.path())).expect("listens");
         let serving = tokio::spawn(async move { axum::serve(listener, routes(api)).await });
         let os = Rc::new(crate::node::agent::testing::IdleOs);

@@ -3,15 +3,17 @@
 //! machines do not know of it, so this file also corrects the status and the advice of both nodes.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fs::{File, TryLockError},
     io,
     path::Path,
-    sync::{Arc, Mutex},
+    sync::Mutex,
 };
 
 use havre_core::{
+    effect::ModuleCommand,
     generation::CopyState,
+    restoration::admission::{LocalRestore, RestoreObjection, RestoreState},
     status::{State, WaitReason},
 };
 use havre_replication::frozen::restore::RestoreMark;
@@ -27,38 +29,52 @@ const LOCK: &str = "restore.lock";
 /// A note that repeats the mark [`RestoreMark::Unfinished`] for the API, which cannot wait for the
 /// data disk. The module's record learns of a restore only at the next start.
 const NOTE: &str = "restore-unfinished";
-pub const UNFINISHED_TEXT: &str = "a restore on this node is unfinished, so its copy holds a \
+const UNFINISHED_TEXT: &str = "a restore on this node is unfinished, so its copy holds a \
     mixture of old and restored files: start the module on both nodes. It then runs on the other \
     node's data, or Havre resumes the restore if that node lacks them";
-/// The name under which the recovery from an interrupted restore gives its commands.
-pub const RECOVERY_CALLER: &str = "interrupted restore";
 const RUNNING_TEXT: &str = "a restore is running on this node: wait until it has ended";
+const LINGERING_TEXT: &str = "a restore on this node has ended, but its process still waits for \
+    the data disk: check that disk, and start the module on the other node";
 
-/// The state of a restore that keeps its node from serving.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum RestoreState {
-    Running,
-    /// The restore was interrupted while it replaced the files.
-    Unfinished,
+/// The restores that the state directory does not show. The console keeps them up to date, because
+/// it supervises the jobs and follows the other nodes.
+#[derive(Debug, Default)]
+pub struct KnownRestores {
+    /// The modules whose restore has a job on this node.
+    jobs: Mutex<BTreeSet<String>>,
+    /// For each module, the other node that is responding and has a restore.
+    peers: Mutex<BTreeMap<String, (String, RestoreState)>>,
 }
 
-/// For each module, the other node that is responding and has a restore. The console, which follows
-/// the other nodes, keeps this up to date.
-#[derive(Debug, Clone, Default)]
-pub struct PeerRestores(Arc<Mutex<BTreeMap<String, (String, RestoreState)>>>);
+impl KnownRestores {
+    pub fn set_job(&self, module: &str, is_running: bool) {
+        match is_running {
+            true => desk::lock(&self.jobs).insert(module.to_owned()),
+            false => desk::lock(&self.jobs).remove(module),
+        };
+    }
 
-impl PeerRestores {
-    pub fn update<'a>(&self, peers: impl Iterator<Item = &'a NodeSnapshot>) {
+    pub fn set_peers<'a>(&self, peers: impl Iterator<Item = &'a NodeSnapshot>) {
         let restores = peers.flat_map(|peer| {
             let names = peer.node.modules.iter().map(|module| &module.name);
             names.filter_map(|it| Some((it.clone(), (peer.node.name.clone(), peer.restore(it)?))))
         });
-        *desk::lock(&self.0) = restores.collect();
+        *desk::lock(&self.peers) = restores.collect();
+    }
+
+    fn local(&self, state_dir: &Path, module: &str) -> LocalRestore {
+        let notes = BlockSettings::notes_of(state_dir, module);
+        let has_job = desk::lock(&self.jobs).contains(module);
+        LocalRestore {
+            has_job,
+            is_locked: check_not_running(&notes).is_err(),
+            is_mixture: notes.join(NOTE).exists(),
+        }
     }
 
     /// Returns the state of the other node's restore, and what the administrator should do.
-    pub fn advice(&self, module: &str) -> Option<(RestoreState, String)> {
-        let (node, state) = desk::lock(&self.0).get(module)?.clone();
+    fn advice(&self, module: &str) -> Option<(RestoreState, String)> {
+        let (node, state) = desk::lock(&self.peers).get(module)?.clone();
         let text = match state {
             RestoreState::Running => format!(
                 "{node} is restoring this module: wait until the restore has ended, or end it \
@@ -66,11 +82,59 @@ impl PeerRestores {
             ),
             RestoreState::Unfinished => format!(
                 "a restore on {node} is unfinished: make sure that the module is started on both \
-                 nodes. Havre then resumes the restore, unless this node has the former data. If \
-                 nothing happens, `havre cmdlog` on {node} says why"
+                 nodes. Havre then resumes the restore, unless this node has the former data"
             ),
         };
         Some((state, text))
+    }
+
+    /// Returns why this node refuses a command because of a restore.
+    pub fn refusal(&self, state_dir: &Path, name: &str, command: ModuleCommand) -> Option<String> {
+        let (peer, advice) = self.advice(name).unzip();
+        Some(match self.local(state_dir, name).objection(peer, command)? {
+            RestoreObjection::Own(RestoreState::Running) => RUNNING_TEXT.to_owned(),
+            RestoreObjection::Own(RestoreState::Unfinished) => UNFINISHED_TEXT.to_owned(),
+            RestoreObjection::Lingering => LINGERING_TEXT.to_owned(),
+            RestoreObjection::Peer(_) if command.is_prim() => format!(
+                "{}. `prim --force` gives the restore up, and serves this node's data even if \
+                 they are outdated",
+                advice?
+            ),
+            RestoreObjection::Peer(_) => advice?,
+        })
+    }
+
+    /// Corrects the status of the modules whose restore is running or unfinished on either node.
+    pub fn correct(&self, state_dir: &Path, snapshot: &mut NodeSnapshot) {
+        let is_idle = |state| matches!(state, State::Stop | State::Wait);
+        for module in snapshot.node.modules.iter_mut().filter(|module| is_idle(module.state)) {
+            let (name, is_stopped) = (&module.name, module.state == State::Stop);
+            // The field `wait` stays, because the recovery of the other node depends on it.
+            if let Some((state, advice)) = self.advice(name)
+                && (state == RestoreState::Running
+                    || module.wait.as_ref().is_none_or(is_about_copies))
+            {
+                snapshot.waits.insert(name.clone(), advice);
+                if !is_stopped {
+                    module.reason = WaitReason::PeerNotReady.into();
+                }
+            }
+            let local = self.local(state_dir, name);
+            if local.is_mixture {
+                snapshot.unfinished_restores.push(name.clone());
+                // A started module has found the mark itself.
+                if is_stopped {
+                    (module.up_to_date, module.lineage.copy) = (false, CopyState::Inconsistent);
+                    module.problem = Some(UNFINISHED_TEXT.to_owned());
+                }
+            }
+            if local.is_running() {
+                module.problem = Some(RUNNING_TEXT.to_owned());
+                snapshot.restores.push(name.clone());
+            } else if local.is_locked {
+                module.problem = Some(LINGERING_TEXT.to_owned());
+            }
+        }
     }
 }
 
@@ -82,39 +146,6 @@ pub fn note_unfinished(notes: &Path) -> io::Result<()> {
 pub fn forget_unfinished(notes: &Path) {
     // The note almost never exists.
     let _ = std::fs::remove_file(notes.join(NOTE));
-}
-
-pub fn is_unfinished(state_dir: &Path, module: &str) -> bool {
-    BlockSettings::notes_of(state_dir, module).join(NOTE).exists()
-}
-
-/// Corrects the status of the modules whose restore is running or unfinished on either node.
-pub fn correct(state_dir: &Path, peers: &PeerRestores, snapshot: &mut NodeSnapshot) {
-    let is_idle = |state| matches!(state, State::Stop | State::Wait);
-    for module in snapshot.node.modules.iter_mut().filter(|module| is_idle(module.state)) {
-        let (name, is_stopped) = (&module.name, module.state == State::Stop);
-        // The field `wait` stays, because the recovery of the other node depends on it.
-        if let Some((state, advice)) = peers.advice(name)
-            && (state == RestoreState::Running || module.wait.as_ref().is_none_or(is_about_copies))
-        {
-            snapshot.waits.insert(name.clone(), advice);
-            if !is_stopped {
-                module.reason = WaitReason::PeerNotReady.into();
-            }
-        }
-        if is_unfinished(state_dir, name) {
-            snapshot.unfinished_restores.push(name.clone());
-            // A started module has found the mark itself.
-            if is_stopped {
-                (module.up_to_date, module.lineage.copy) = (false, CopyState::Inconsistent);
-                module.problem = Some(UNFINISHED_TEXT.to_owned());
-            }
-        }
-        if check_not_running(&BlockSettings::notes_of(state_dir, name)).is_err() {
-            module.problem = Some(RUNNING_TEXT.to_owned());
-            snapshot.restores.push(name.clone());
-        }
-    }
 }
 
 /// Returns whether a node waits only because it has compared its copy with the other node's.
@@ -131,11 +162,13 @@ pub fn lock(notes: &Path) -> io::Result<File> {
     file.lock().map(|()| file)
 }
 
-/// Fails while a restore of the module is running.
+/// Fails while the process of a restore holds the lock.
 pub fn check_not_running(notes: &Path) -> io::Result<()> {
     let Ok(file) = File::open(notes.join(LOCK)) else { return Ok(()) };
     match file.try_lock_shared() {
-        Err(TryLockError::WouldBlock) => Err(io::Error::other(RUNNING_TEXT)),
+        Err(TryLockError::WouldBlock) => {
+            Err(io::Error::other("the process of a restore is still using the data"))
+        }
         _ => file.unlock(),
     }
 }

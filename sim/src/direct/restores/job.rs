@@ -20,13 +20,14 @@ pub(super) struct SimulatedJob {
     run: u32,
     /// The long action that is running, and its remaining turns.
     busy: Option<(RestoreAction, u64)>,
+    pub(super) is_locked: bool,
 }
 
 impl RestoreRun<'_> {
     pub(super) fn begin_job(&mut self, start: RestoreStart) {
         let (sequence, run) =
             (RestoreSequence::new(self.now(), start), self.direct.machines[self.host.index()].run);
-        self.job = Some(SimulatedJob { sequence, start, run, busy: None });
+        self.job = Some(SimulatedJob { sequence, start, run, busy: None, is_locked: false });
     }
 
     pub(super) fn end_job(&mut self) {
@@ -45,12 +46,13 @@ impl RestoreRun<'_> {
             Some((_, turns @ 1..)) => return *turns -= 1,
             Some((RestoreAction::Replace, _)) => {
                 self.direct.machines[host.index()].disk.put_back(false);
-                self.mark = Some(RestoreStart::AtRestoredData);
+                (self.mark, job.is_locked) = (Some(RestoreStart::AtRestoredData), false);
             }
             _ => {}
         }
         let action = job.sequence.next(now, PairView { own: &own, peer: peer.as_ref() });
         let is_long = matches!(action, RestoreAction::Prepare { .. } | RestoreAction::Replace);
+        job.is_locked |= is_long;
         // Some steps take long enough for a failover of the peer.
         let turns = if self.rng.below(4) == 0 { 200 } else { 15 };
         job.busy = is_long.then(|| (action, self.rng.below(turns)));
@@ -95,11 +97,8 @@ impl RestoreRun<'_> {
                 self.consoles[1 - own].is_removal_on_its_way = true;
             }
             RestoreAction::Give(side, command) => {
-                if let Some(host) = self.reach(side) {
-                    self.direct.command(host, command);
-                    if !self.direct.control.refused[host.index()] {
-                        self.job.as_mut()?.sequence.accepted(now);
-                    }
+                if self.reach(side).is_some_and(|host| self.give(host, command)) {
+                    self.job.as_mut()?.sequence.accepted(now);
                 }
             }
             RestoreAction::Prepare { is_peer_equal }
