@@ -211,6 +211,8 @@ mutants! {
     RestoreServesRejected,
     /// A restore is passed on to a node whose diverged data exist nowhere else.
     RestoreOverwritesDiverged,
+    /// A stopped node reports its copy as up to date, although a restore has replaced it.
+    RestoreStaysUpToDate,
 }
 
 #[cfg(feature = "mutants")]

@@ -137,6 +137,8 @@ pub struct RestoreSequence {
     has_peer: bool,
     /// Whether this node had the latest data before the stop.
     was_latest: bool,
+    /// Whether the nodes were primary and secondary, and in sync, before the stop.
+    was_in_sync: bool,
     /// The peer's generation when the present data were saved.
     peer_generation: Option<Generation>,
     only_if_latest: bool,
@@ -144,6 +146,10 @@ pub struct RestoreSequence {
 
 fn is_stopped(status: &ModuleStatus) -> bool {
     status.state == State::Stop && status.phase != Phase::Transient
+}
+
+fn is_in_sync(status: &ModuleStatus) -> bool {
+    matches!(status.state, State::Prim | State::Second) && status.phase == Phase::Ready
 }
 
 const fn is_primary(state: State) -> bool {
@@ -212,6 +218,7 @@ impl RestoreSequence {
             to_stop: VecDeque::new(),
             has_peer: false,
             was_latest: false,
+            was_in_sync: false,
             peer_generation: None,
             only_if_latest: start != RestoreStart::Requested,
         }
@@ -313,6 +320,7 @@ impl RestoreSequence {
             return RestoreAction::End(RestoreEnd::PeerDiverged);
         }
         self.was_latest = is_requested && pair.own.up_to_date;
+        self.was_in_sync = is_in_sync(pair.own) && pair.peer.is_some_and(is_in_sync);
         // The primary stops first, so that the secondary receives its last writes.
         let mut sides = vec![RestoreSide::Own];
         sides.extend(self.has_peer.then_some(RestoreSide::Peer));
@@ -355,8 +363,10 @@ impl RestoreSequence {
         self.only_if_latest |=
             self.has_peer && pair.has_witness() && pair.own.up_to_date && !pair.has_diverged();
         // Even an outdated peer may have the only copy of data that an earlier restore has undone.
+        // The records of a stopped pair prove nothing, because its files may have been changed.
         let is_equal = |peer: &ModuleStatus| {
-            peer.up_to_date && compare(&pair.own.lineage, &peer.lineage) == Relation::Same
+            let relation = compare(&pair.own.lineage, &peer.lineage);
+            self.was_in_sync && peer.up_to_date && relation == Relation::Same
                 || mutant::active(Mutant::RestoreDiscardsUnsaved)
         };
         let is_peer_equal = self.has_peer && pair.own.up_to_date && pair.peer.is_some_and(is_equal);
@@ -390,7 +400,7 @@ impl RestoreSequence {
             return RestoreAction::End(RestoreEnd::Unprotected);
         }
         let Some(peer) = pair.peer else { return RestoreAction::Wait };
-        if matches!(peer.state, State::Second | State::Prim) && peer.phase == Phase::Ready {
+        if is_in_sync(peer) {
             self.due.push_back(RestoreAction::End(RestoreEnd::Protected));
             return RestoreAction::ForgetRestart(RestoreSide::Peer);
         }

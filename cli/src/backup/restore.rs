@@ -121,8 +121,8 @@ impl ModuleRestore<'_> {
         }
         let left = module.data(&data.directories);
         ensure!(
-            !left.is_mixture(),
-            "an interrupted restore has left a mixture in a directory that this restore lacks: \
+            left.resumption()?.is_none(),
+            "an interrupted restore has changed a directory that this restore lacks: \
              choose a point that has all directories, or start the module on the other node"
         );
         for left in left.directories {
@@ -149,7 +149,7 @@ impl ModuleRestore<'_> {
             data.frozen_time()?;
         }
         let is_whole = !matches!(status.lineage.copy, CopyState::Blank | CopyState::Inconsistent)
-            && !data.is_mixture();
+            && data.resumption()?.is_none();
         let saver = self.restic.filter(|_| self.saves_first && is_whole);
         if let Some(restic) = saver {
             let point = module.new_point(restic, data, (now_ms(), Some(BEFORE_RESTORE)), status);
@@ -181,9 +181,6 @@ impl ModuleRestore<'_> {
             );
         };
         step("The interrupted restore is resumed.".to_owned());
-        if start == RestoreStart::AtRestoredData {
-            restoring::forget_unfinished(&self.module.notes);
-        }
         self.run(start)
     }
 
@@ -284,7 +281,8 @@ impl RunningRestore<'_> {
                 }
                 self.lock = Some(restoring::lock(&module.notes)?);
                 step(format!("{name} is stopped."));
-                let is_needed = self.start == RestoreStart::Requested || self.data.is_mixture();
+                let is_needed = self.start == RestoreStart::Requested
+                    || self.data.resumption()? == Some(RestoreStart::AtMixture);
                 ensure!(is_needed, "the other node has begun to replace the mixture");
                 self.is_peer_saved = self.restore.prepare(&self.data, pair.own)? && is_peer_equal;
             }
@@ -319,7 +317,6 @@ impl RunningRestore<'_> {
             Ok(())
         });
         restored.map_err(|error| anyhow!("the restore is unfinished: {error:#}. {PROMISE}"))?;
-        restoring::forget_unfinished(&module.notes);
         self.unlock();
         Ok(())
     }

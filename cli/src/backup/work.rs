@@ -31,7 +31,7 @@ use havre_runtime::{
     packages::ModuleFolders,
     system::store::{create_private_dir, open_private, write_private},
     terminal::bytes,
-    volume::block::BlockSettings,
+    volume::{block::BlockSettings, frozen::restoring},
 };
 
 use super::{
@@ -87,7 +87,7 @@ fn perform_job(state_dir: &Path, job: &BackupJob) -> Result<()> {
             "no repository is chosen: see `havre backup repository add --help`, or name one";
         job.repository.as_ref().context(missing)
     };
-    let module = || LockedModule::open(state_dir, &job.module, &job.caller);
+    let module = || LockedModule::open(state_dir, &job.module, Some(&job.caller));
     let skipped = job.plan.as_ref().map_or(&[][..], |plan| &plan.skipped);
     match &job.task {
         BackupTask::Point { .. } | BackupTask::Proof => {
@@ -134,7 +134,7 @@ pub(super) fn run_program(
         let plan = summaries(&client).await?.remove(&name).and_then(|summary| summary.plan);
         Ok((name, plan))
     })?;
-    let module = LockedModule::open(&here.state_dir, &name, "root")?;
+    let module = LockedModule::open(&here.state_dir, &name, None)?;
     let skipped = plan.map(|plan| plan.skipped).unwrap_or_default();
     for path in &skipped {
         crate::complain(&format!(
@@ -160,7 +160,8 @@ pub(super) fn run_program(
 }
 
 impl LockedModule {
-    fn open(state_dir: &Path, name: &str, caller: &str) -> Result<Self> {
+    /// `job_of` is the caller who has asked the daemon for a job. `havre backup run` has none.
+    fn open(state_dir: &Path, name: &str, job_of: Option<&str>) -> Result<Self> {
         let (state_dir, membership) =
             (std::path::absolute(state_dir)?, ClusterMembership::load(state_dir)?);
         let installed = ModuleFolders::of(&state_dir).active_named(name, membership.config());
@@ -172,13 +173,17 @@ impl LockedModule {
         let path = notes.join("backup.lock");
         let lock = open_private(&path)?;
         if let Err(TryLockError::WouldBlock) = lock.try_lock() {
+            // The daemon runs one job at a time, so a job finds this lock only if it was left.
+            if job_of.is_some() && restoring::check_not_running(&notes).is_err() {
+                bail!(restoring::LINGERING_TEXT);
+            }
             bail!(
                 "another backup or restore of {name} is running on this node: wait until it ends. \
                  It may be a program of `havre backup run`; `fuser -v {}` lists its processes",
                 path.display()
             );
         }
-        let client = AdminClient::of(&state_dir).on_behalf(caller);
+        let client = AdminClient::of(&state_dir).on_behalf(job_of.unwrap_or("root"));
         Ok(Self { name: name.to_owned(), client, rfs, notes, state_dir, membership, lock })
     }
 

@@ -444,6 +444,12 @@ pub(super) async fn cancel(console: &Console, caller: &Caller, module: &str) -> 
         &format!("backup cancel -m {module}"),
         &format!("ended process {process}"),
     );
+    // The caller's next command must not find the job running, unless the state disk hangs.
+    let is_ending = || status(console, module).is_some_and(|it| it.running && it.process.is_none());
+    let limit = Instant::now() + Duration::from_secs(10);
+    while is_ending() && Instant::now() < limit {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
     Ok(())
 }
 

@@ -4,16 +4,16 @@
 use super::is_primary;
 use crate::{
     effect::ModuleCommand,
-    generation::{Relation, compare},
+    generation::{CopyState, Relation, compare},
     mutant::{self, Mutant},
-    status::ModuleStatus,
+    status::{ModuleStatus, State},
 };
 
 /// The state of a restore that keeps its node from serving. Each node reports it to its peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RestoreState {
     Running,
-    /// The restore was interrupted while it replaced the files.
+    /// The restore was interrupted after it had begun to replace the files.
     Unfinished,
 }
 
@@ -25,8 +25,8 @@ pub struct LocalRestore {
     /// Whether a process keeps the data path from starting. The process of a job that has ended
     /// does so for as long as its disk hangs.
     pub is_locked: bool,
-    /// Whether the files were only partly replaced.
-    pub is_mixture: bool,
+    /// Whether a restore has begun to replace the files, and no data path has used them since.
+    pub is_unfinished: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,13 +38,22 @@ pub enum RestoreObjection {
 }
 
 impl LocalRestore {
-    pub fn is_running(self) -> bool {
-        self.is_locked && (self.has_job || mutant::active(Mutant::RestoreOutlivesJob))
+    pub fn state(self) -> Option<RestoreState> {
+        let is_running = self.has_job && (self.is_locked || self.is_unfinished)
+            || self.is_locked && mutant::active(Mutant::RestoreOutlivesJob);
+        let unfinished = self.is_unfinished.then_some(RestoreState::Unfinished);
+        is_running.then_some(RestoreState::Running).or(unfinished)
     }
 
-    pub fn state(self) -> Option<RestoreState> {
-        let unfinished = self.is_mixture.then_some(RestoreState::Unfinished);
-        self.is_running().then_some(RestoreState::Running).or(unfinished)
+    /// Corrects the status of a stopped module, whose record still describes the former data. A
+    /// started module has found the restore's mark itself.
+    pub fn correct(self, status: &mut ModuleStatus) {
+        if self.is_unfinished
+            && status.state == State::Stop
+            && !mutant::active(Mutant::RestoreStaysUpToDate)
+        {
+            (status.up_to_date, status.lineage.copy) = (false, CopyState::Inconsistent);
+        }
     }
 
     /// Returns why this node must refuse a command. `peer` is what the other node reports.
@@ -55,6 +64,7 @@ impl LocalRestore {
     ) -> Option<RestoreObjection> {
         let is_start = command == ModuleCommand::Start;
         match self.state() {
+            _ if matches!(command, ModuleCommand::PrimRestored { .. }) && !self.is_locked => {}
             Some(state) if command.is_prim() || is_start && state == RestoreState::Running => {
                 return Some(RestoreObjection::Own(state));
             }

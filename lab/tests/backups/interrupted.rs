@@ -4,6 +4,7 @@ use std::{
     fs,
     io::{BufRead as _, BufReader},
     process::Child,
+    time::Duration,
 };
 
 use havre_core::status::WaitReason;
@@ -45,7 +46,7 @@ fn a_mixture_is_never_served() {
     assert!(result.is_err_and(|it| it.contains("the restore is unfinished")));
     assert!(site.does(0, "state").contains("data not up to date"));
     assert!(comes_true(|| site.does(1, "state").contains("a restore on node1 is unfinished")));
-    site.refuses(0, "prim --force", "holds a mixture");
+    site.refuses(0, "prim --force", "hold a mixture");
     // The mark on the data disk suffices, even if the state directory has lost its note.
     let note = site.pair.cluster.state_dir(0).join("volume/demo/restore-unfinished");
     fs::remove_file(note).expect("it exists");
@@ -343,11 +344,10 @@ fn a_cancelled_restore_on_a_hung_disk_does_not_keep_the_other_node_from_starting
     let mut restore = site.restore_until(0, "is stopped");
     site.shell(0, "fsfreeze -f ..; sleep 5");
     let cancelled = site.tries(0, "backup cancel");
-    let is_accepted = comes_true(|| site.tries(1, "start").is_ok());
-    let started = site.tries(1, "waitstate ALONE --timeout 40");
+    let started = site.tries(1, "start").and(site.tries(1, "waitstate ALONE --timeout 40"));
     let (state, forced) = (site.tries(0, "state"), site.tries(0, "prim --force"));
     site.shell(0, "fsfreeze -u ..");
-    assert!(cancelled.is_ok() && is_accepted && started.is_ok(), "{state:?}");
+    assert!(cancelled.is_ok() && started.is_ok(), "{started:?} {state:?}");
     for text in [state.expect("a state"), forced.expect_err("it is refused")] {
         assert!(text.contains("still waits for the data disk"), "{text}");
     }
@@ -355,4 +355,33 @@ fn a_cancelled_restore_on_a_hung_disk_does_not_keep_the_other_node_from_starting
     site.does(0, "start");
     assert_eq!(site.pair.wait_until_whole(LIMIT).ok(), Some(1));
     assert_eq!(site.shell(0, "cat a z"), "new\nnew\n");
+}
+
+#[test]
+#[ignore = "soak: stops and starts both nodes several times"]
+fn restored_files_that_were_never_served_are_not_saved_as_the_present_data() {
+    need::root();
+    let mut site = site_with_changed_files(Disks::Directories);
+    site.does(0, "-H * stop");
+    site.does(0, "-H * waitstop");
+    let mut restore =
+        site.spawn(0, &["backup", "restore", "--point", "latest", "--no-save", "--yes"]);
+    // The job replaces the files without its daemon, and then pauses before it starts the module.
+    let note = site.pair.cluster.state_dir(0).join("volume/demo/restore-unfinished");
+    while !note.exists() {
+        assert!(restore.try_wait().is_ok_and(|status| status.is_none()));
+        std::thread::sleep(Duration::from_millis(1));
+    }
+    site.pair.cluster.freeze_daemon(0, true).expect("it halts");
+    site.shell(0, "until [ -e .havre/restored ] && [ ! -e .havre/restoring ]; do sleep 0.1; done");
+    site.pair.cluster.kill_daemon(0).expect("it is killed");
+    restore.wait().expect("it ends");
+    site.pair.cluster.start(0).expect("it starts");
+    assert!(comes_true(|| site.pair.status(0).is_some_and(|it| it.peers[0].alive)));
+    assert_eq!(site.shell(0, "cat a z"), "old\nold\n");
+    let state = site.does(0, "state");
+    assert!(comes_true(|| site.tries(0, "backup restore --point latest --yes").is_ok()));
+    site.does(0, "backup restore --point before-restore --yes");
+    assert_eq!(site.shell(0, "cat a z"), "new\nnew\n");
+    assert!(state.contains("data not up to date"), "{state}");
 }

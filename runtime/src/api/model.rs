@@ -39,7 +39,8 @@ pub struct NodeSnapshot {
     /// The modules whose data this node is restoring from a restore point.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub restores: Vec<String>,
-    /// The modules whose data a restore on this node has only partly replaced.
+    /// The modules whose data a restore on this node has replaced, perhaps only partly, and that
+    /// have not run on those data yet.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unfinished_restores: Vec<String>,
 }

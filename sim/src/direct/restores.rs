@@ -10,6 +10,7 @@
 //! 5. In a split brain, a resumed restore gives way to a peer that was forced in the meantime.
 //! 6. Only `prim --force` defeats a running restore, and a restore that has ended refuses no start.
 //! 7. Diverged data are neither served after an administrator has rejected them, nor overwritten.
+//! 8. Files that an interrupted restore has left never count as the present data.
 
 mod administrator;
 mod job;
@@ -148,7 +149,8 @@ impl RestoreRun<'_> {
         match self.rng.below(16) {
             0 => self.start_impatiently(),
             1 => self.cancel_on_hung_disk(),
-            2 | 3 if !self.has_witness() => self.repeat_after_rejection(),
+            2 => self.cancel_after_replacing(),
+            3 | 4 if !self.has_witness() => self.repeat_after_rejection(),
             _ => self.restore_with_faults(),
         }
         self.direct.end_faults();
@@ -332,7 +334,9 @@ impl RestoreRun<'_> {
     /// Returns a node's status, as its API gives it to `from`.
     fn status(&self, from: HostId, of: HostId) -> Option<ModuleStatus> {
         let is_reachable = from == of || self.direct.net.connects(LinkProtocol::Tcp, from, of);
-        self.direct.module(of).filter(|_| is_reachable)
+        let mut status = self.direct.module(of).filter(|_| is_reachable)?;
+        self.local_restore(of).correct(&mut status);
+        Some(status)
     }
 
     fn turn(&mut self) {

@@ -88,10 +88,11 @@ words! {
         "Ihre Daten werden aus einem Wiederherstellungspunkt wiederhergestellt."
         "Sus datos se están restaurando desde un punto de restauración.";
     half_restored()
-        "A restore was interrupted while it replaced the files."
-        "Une restauration a été interrompue pendant le remplacement des fichiers."
-        "Eine Wiederherstellung wurde beim Ersetzen der Dateien unterbrochen."
-        "Una restauración se interrumpió mientras sustituía los archivos.";
+        "A restore was interrupted after it had begun to replace the files."
+        "Une restauration a été interrompue après avoir commencé à remplacer les fichiers."
+        "Eine Wiederherstellung wurde unterbrochen, nachdem das Ersetzen der Dateien begonnen \
+         hatte."
+        "Una restauración se interrumpió después de empezar a sustituir los archivos.";
     resume()
         "Make sure that the application is started on both servers. It then runs on the former \
          data, or Havre resumes the restore. If nothing happens, the command log says why."

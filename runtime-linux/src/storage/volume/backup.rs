@@ -109,10 +109,6 @@ impl BackedUpData<'_> {
         Ok(marks.into_iter().max_by_key(|mark| *mark == RestoreMark::Unfinished))
     }
 
-    pub fn is_mixture(&self) -> bool {
-        matches!(self.mark(), Ok(Some(RestoreMark::Unfinished)))
-    }
-
     /// Returns where an interrupted restore continues, or `None` if it has left nothing.
     pub fn resumption(&self) -> io::Result<Option<RestoreStart>> {
         Ok(self.mark()?.map(|mark| match mark {

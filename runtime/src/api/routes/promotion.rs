@@ -9,7 +9,15 @@ use crate::{api::configuration::with_modules, volume::block};
 
 /// Returns why the command must not start the module on this node.
 pub(super) async fn objection(api: &Api, name: &str, command: ModuleCommand) -> Option<String> {
-    match api.restores.refusal(&api.state_dir, name, command) {
+    let refusal = || api.restores.refusal(&api.state_dir, name, command);
+    // A `start` may follow `backup cancel` before this node has heard of the restore's end.
+    for _ in 0..20 {
+        if command != ModuleCommand::Start || refusal().is_none() {
+            break;
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    match refusal() {
         // The data path would refuse too, but only after the other copy had become outdated.
         None if command.is_prim() => missing_image(api, name).await,
         refusal => refusal,

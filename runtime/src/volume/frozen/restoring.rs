@@ -12,7 +12,6 @@ use std::{
 
 use havre_core::{
     effect::ModuleCommand,
-    generation::CopyState,
     restoration::admission::{LocalRestore, RestoreObjection, RestoreState},
     status::{State, WaitReason},
 };
@@ -26,15 +25,16 @@ use crate::{
 };
 
 const LOCK: &str = "restore.lock";
-/// A note that repeats the mark [`RestoreMark::Unfinished`] for the API, which cannot wait for the
-/// data disk. The module's record learns of a restore only at the next start.
+/// A note that repeats a [`RestoreMark`] for the API, which cannot wait for the data disk. The
+/// module's record learns of a restore only at the next start.
 const NOTE: &str = "restore-unfinished";
-const UNFINISHED_TEXT: &str = "a restore on this node is unfinished, so its copy holds a \
+const UNFINISHED_TEXT: &str = "a restore on this node is unfinished, so its copy may hold a \
     mixture of old and restored files: start the module on both nodes. It then runs on the other \
     node's data, or Havre resumes the restore if that node lacks them";
 const RUNNING_TEXT: &str = "a restore is running on this node: wait until it has ended";
-const LINGERING_TEXT: &str = "a restore on this node has ended, but its process still waits for \
-    the data disk: check that disk, and start the module on the other node";
+pub const LINGERING_TEXT: &str = "a restore on this node has ended, but its process still waits \
+    for the data disk: repair that disk, or restart this node. The other node can run the module \
+    meanwhile";
 
 /// The restores that the state directory does not show. The console keeps them up to date, because
 /// it supervises the jobs and follows the other nodes.
@@ -68,7 +68,7 @@ impl KnownRestores {
         LocalRestore {
             has_job,
             is_locked: check_not_running(&notes).is_err(),
-            is_mixture: notes.join(NOTE).exists(),
+            is_unfinished: notes.join(NOTE).exists(),
         }
     }
 
@@ -108,7 +108,7 @@ impl KnownRestores {
     pub fn correct(&self, state_dir: &Path, snapshot: &mut NodeSnapshot) {
         let is_idle = |state| matches!(state, State::Stop | State::Wait);
         for module in snapshot.node.modules.iter_mut().filter(|module| is_idle(module.state)) {
-            let (name, is_stopped) = (&module.name, module.state == State::Stop);
+            let (name, is_stopped) = (&module.name.clone(), module.state == State::Stop);
             // The field `wait` stays, because the recovery of the other node depends on it.
             if let Some((state, advice)) = self.advice(name)
                 && (state == RestoreState::Running
@@ -120,20 +120,18 @@ impl KnownRestores {
                 }
             }
             let local = self.local(state_dir, name);
-            if local.is_mixture {
+            local.correct(module);
+            if local.is_unfinished {
                 snapshot.unfinished_restores.push(name.clone());
-                // A started module has found the mark itself.
-                if is_stopped {
-                    (module.up_to_date, module.lineage.copy) = (false, CopyState::Inconsistent);
-                    module.problem = Some(UNFINISHED_TEXT.to_owned());
-                }
             }
-            if local.is_running() {
-                module.problem = Some(RUNNING_TEXT.to_owned());
-                snapshot.restores.push(name.clone());
-            } else if local.is_locked {
-                module.problem = Some(LINGERING_TEXT.to_owned());
-            }
+            let is_running = local.state() == Some(RestoreState::Running);
+            snapshot.restores.extend(is_running.then(|| name.clone()));
+            let problem = match (is_running, local.is_locked) {
+                (true, is_locked) => (is_locked || is_stopped).then_some(RUNNING_TEXT),
+                (false, true) => Some(LINGERING_TEXT),
+                (false, false) => (local.is_unfinished && is_stopped).then_some(UNFINISHED_TEXT),
+            };
+            module.problem = problem.map(str::to_owned).or(module.problem.take());
         }
     }
 }

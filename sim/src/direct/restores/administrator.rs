@@ -19,11 +19,11 @@ use crate::{
 };
 
 impl RestoreRun<'_> {
-    fn local_restore(&self, host: HostId) -> LocalRestore {
+    pub(super) fn local_restore(&self, host: HostId) -> LocalRestore {
         let restore = LocalRestore {
             has_job: self.job.is_some(),
             is_locked: self.is_lock_left || self.job.as_ref().is_some_and(|job| job.is_locked),
-            is_mixture: self.mark == Some(RestoreStart::AtMixture),
+            is_unfinished: self.mark.is_some(),
         };
         if host == self.host { restore } else { LocalRestore::default() }
     }
@@ -73,9 +73,7 @@ impl RestoreRun<'_> {
     /// module again, so the administrator starts it on the peer.
     pub(super) fn cancel_on_hung_disk(&mut self) {
         let (host, peer) = (self.host, self.host.other());
-        [host, peer].into_iter().for_each(|it| self.direct.command(it, ModuleCommand::Stop));
-        self.pass_while(|run| !HostId::DATA.iter().all(|it| run.is_stopped(*it)));
-        self.begin_job(RestoreStart::Requested);
+        self.restore_stopped_module();
         self.pass_until_locked();
         let disk = |hangs| {
             let faults = DiskFaults { area: DiskArea::Data, hangs, ..DiskFaults::default() };
@@ -95,8 +93,34 @@ impl RestoreRun<'_> {
         HostId::DATA.into_iter().for_each(|it| _ = self.give(it, ModuleCommand::Start));
     }
 
-    fn is_stopped(&self, host: HostId) -> bool {
-        self.direct.shows(host, State::Stop, Some(Phase::NotReady))
+    /// The restore of a stopped module is cancelled after it has changed some files, or all.
+    pub(super) fn cancel_after_replacing(&mut self) {
+        self.restore_stopped_module();
+        let mark =
+            [RestoreStart::AtMixture, RestoreStart::AtRestoredData][self.rng.below(2) as usize];
+        self.pass_while(|run| run.job.is_some() && run.mark != Some(mark));
+        self.end_job();
+        let peer = self.host.other();
+        let has_former_data = self.status(peer, peer).is_some_and(|it| it.up_to_date);
+        if self.mark.is_some() && has_former_data && self.next_restoring_node() == self.host {
+            self.fail("the next restore takes restored files for the present data");
+        }
+        HostId::DATA.into_iter().for_each(|it| _ = self.give(it, ModuleCommand::Start));
+    }
+
+    fn restore_stopped_module(&mut self) {
+        let is_stopped = |run: &Self, it| run.direct.shows(it, State::Stop, Some(Phase::NotReady));
+        for host in [self.host, self.host.other()] {
+            self.direct.command(host, ModuleCommand::Stop);
+        }
+        self.pass_while(|run| !HostId::DATA.into_iter().all(|it| is_stopped(run, it)));
+        self.begin_job(RestoreStart::Requested);
+    }
+
+    fn next_restoring_node(&self) -> HostId {
+        let members = HostId::DATA.map(|it| Some((it, self.status(self.host, it)?)));
+        let members = Vec::from_iter(members.iter().flatten().map(|(node, it)| (*node, it)));
+        restoring_node(self.host, &members)
     }
 
     /// Without a witness, the restore on a forced primary leaves a mixture. The peer returns with
@@ -120,9 +144,7 @@ impl RestoreRun<'_> {
         if self.direct.primary() == Some(peer) {
             self.fail("the peer serves the data that an administrator has rejected");
         }
-        let members = HostId::DATA.map(|it| Some((it, self.status(host, it)?)));
-        let members = Vec::from_iter(members.iter().flatten().map(|(node, it)| (*node, it)));
-        if restoring_node(host, &members) == peer {
+        if self.next_restoring_node() == peer {
             self.fail("the restore overwrites the only copy of the peer's diverged data");
         }
         self.begin_job(RestoreStart::Requested);
