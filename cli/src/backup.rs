@@ -278,7 +278,7 @@ async fn restore(client: &AdminClient, state_dir: &Path, args: RestoreArgs) -> R
         let listing = listing(client, state_dir, &name, args.from.clone()).await?;
         let found = match args.point.as_deref() {
             Some("latest") | None => listing.at(args.at.unwrap_or(u64::MAX)),
-            Some(word) => listing.named(word),
+            Some(word) => listing.unambiguously_named(word)?,
         };
         let missing =
             || format!("there is no such restore point: see `havre backup list -m {name}`");

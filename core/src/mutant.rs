@@ -213,6 +213,8 @@ mutants! {
     RestoreOverwritesDiverged,
     /// A stopped node reports its copy as up to date, although a restore has replaced it.
     RestoreStaysUpToDate,
+    /// A restore waits without limit for a peer whose disk hangs.
+    RestoreAwaitsHungPeer,
 }
 
 #[cfg(feature = "mutants")]

@@ -27,6 +27,8 @@ const STEP_LIMIT: Duration = Duration::from_mins(15);
 const REACTION: Duration = Duration::from_secs(15);
 /// How long the peer may fail to begin its resync.
 const FOLLOWING_LIMIT: Duration = Duration::from_mins(1);
+/// How long the peer's resync may make no progress. No points are made until the restore has ended.
+const STALL_LIMIT: Duration = Duration::from_mins(5);
 
 /// A node, as the restoring node sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -142,6 +144,8 @@ pub struct RestoreSequence {
     /// The peer's generation when the present data were saved.
     peer_generation: Option<Generation>,
     only_if_latest: bool,
+    /// The most bytes that the peer's resync has reported as done, and when it did so.
+    resync_progress: Option<(u64, Instant)>,
 }
 
 fn is_stopped(status: &ModuleStatus) -> bool {
@@ -221,6 +225,7 @@ impl RestoreSequence {
             was_in_sync: false,
             peer_generation: None,
             only_if_latest: start != RestoreStart::Requested,
+            resync_progress: None,
         }
     }
 
@@ -408,7 +413,13 @@ impl RestoreSequence {
             let command = ModuleCommand::Second { full_resync: true };
             return RestoreAction::Give(RestoreSide::Peer, command);
         }
-        if peer.phase == Phase::Transient && peer.problem.is_none() {
+        let resyncs = [pair.own, peer].into_iter().filter_map(|it| it.resync.as_ref());
+        let done = resyncs.map(|it| it.bytes_done).max().unwrap_or(0);
+        let progress = self.resync_progress.filter(|(most, _)| *most >= done);
+        let (_, progressed_at) = *self.resync_progress.insert(progress.unwrap_or((done, now)));
+        let is_working = peer.state == State::Second && now.since(progressed_at) < STALL_LIMIT
+            || mutant::active(Mutant::RestoreAwaitsHungPeer);
+        if is_working && peer.phase == Phase::Transient && peer.problem.is_none() {
             self.since = now;
         }
         RestoreAction::Resynchronise

@@ -13,7 +13,7 @@ use std::{
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use havre_console::backup::{
     BackupRequest, BackupTask, WorkerReport,
-    points::{BEFORE_RESTORE, RestorePoint, shown_time},
+    points::{BEFORE_RESTORE, BEFORE_UNDO, RestorePoint, shown_time},
     recovery::{PROMISE, RestoreNote},
     restic::Restic,
 };
@@ -142,6 +142,14 @@ impl ModuleRestore<'_> {
         Ok(data)
     }
 
+    /// Returns the name of the point that holds the present data.
+    fn saved_name(&self) -> &'static str {
+        match self.point.and_then(|it| it.name.as_deref()) {
+            Some(BEFORE_RESTORE) => BEFORE_UNDO,
+            _ => BEFORE_RESTORE,
+        }
+    }
+
     /// Saves the present data and unpacks the point. Returns whether the data were saved.
     fn prepare(&self, data: &BackedUpData<'_>, status: &ModuleStatus) -> Result<bool> {
         let module = self.module;
@@ -152,7 +160,7 @@ impl ModuleRestore<'_> {
             && data.resumption()?.is_none();
         let saver = self.restic.filter(|_| self.saves_first && is_whole);
         if let Some(restic) = saver {
-            let point = module.new_point(restic, data, (now_ms(), Some(BEFORE_RESTORE)), status);
+            let point = module.new_point(restic, data, (now_ms(), Some(self.saved_name())), status);
             let saved = module.store_data(restic, point);
             let saved = saved.and_then(|point| module.store_description(restic, &point));
             saved.context(CANNOT_SAVE)?;
@@ -339,12 +347,13 @@ impl RunningRestore<'_> {
             };
             Ok(peer.confirm_resync(name, consent).await?)
         }));
-        progress("The other node is being resynchronised.".to_owned());
+        progress("The restore is waiting for the other node's resync.".to_owned());
         thread::sleep(POLL * 3);
     }
 
     fn end(&self, end: RestoreEnd, pair: PairView<'_>) -> Result<()> {
         let (name, peer) = (&self.restore.module.name, &self.peer_name);
+        let saved = self.restore.saved_name();
         let why = |status| self.refusal.clone().unwrap_or_else(|| trouble(status));
         match end {
             RestoreEnd::Protected => step("Both nodes have the restored data.".to_owned()),
@@ -388,7 +397,7 @@ impl RunningRestore<'_> {
             RestoreEnd::NoEffect => bail!(
                 "the restore has had NO EFFECT so far, because this node has not become primary \
                  ({}). If {peer} has run {name} meanwhile, its data stay and replace this node's, \
-                 whose former data are in the point {BEFORE_RESTORE} if they were saved: repeat \
+                 whose former data are in the point {saved} if they were saved: repeat \
                  the restore when both nodes are connected. Otherwise remove the cause, and start \
                  the module",
                 trouble(pair.own)

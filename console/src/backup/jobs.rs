@@ -33,7 +33,7 @@ use super::{
     BackupPlan, BackupRepository, api,
     page::CachedListing,
     plan,
-    points::{BEFORE_RESTORE, RestorePoint},
+    points::{BEFORE_RESTORE, BEFORE_UNDO, RestorePoint},
     recovery::{self, RestoreNote},
     repository,
 };
@@ -253,7 +253,8 @@ pub(super) async fn begin_here(
     check_name(module)?;
     if let BackupTask::Point { name: Some(name) } = &task {
         ensure!(check_name(name).is_ok(), "a point's name has only letters, digits, - and _");
-        ensure!(![BEFORE_RESTORE, "latest"].contains(&name.as_str()), "that name is reserved");
+        let reserved = [BEFORE_RESTORE, BEFORE_UNDO, "latest"];
+        ensure!(!reserved.contains(&name.as_str()), "that name is reserved");
     }
     let repository = repository.or_else(|| default_repository(console, module));
     let repository = repository.map(|name| repository::named(console, &name)).transpose()?;

@@ -12,7 +12,7 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use havre_runtime::events::time::{ms_of_stamp, stamp};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -23,6 +23,8 @@ use super::{BackupPlan, restic::Restic};
 pub const POINT_TAG: &str = "havre-point";
 /// The name of the point that a restore makes first.
 pub const BEFORE_RESTORE: &str = "before-restore";
+/// The name of that point if the restore undoes another. An interrupted undo can thus be repeated.
+pub const BEFORE_UNDO: &str = "before-undo";
 /// The tag of a description that holds names which restic cannot store, and the file with them.
 pub const RAW_NAMES: &str = "raw-names.json";
 const DAY_MS: u64 = 86_400_000;
@@ -82,7 +84,11 @@ impl RestorePoint {
 
     /// Returns whether a restore has made this point. It may hold the damage that was undone.
     pub fn is_before_restore(&self) -> bool {
-        self.name.as_deref() == Some(BEFORE_RESTORE)
+        matches!(self.name.as_deref(), Some(BEFORE_RESTORE | BEFORE_UNDO))
+    }
+
+    fn generation_number(&self) -> Option<u64> {
+        self.generation.strip_prefix('g')?.split('.').next()?.parse().ok()
     }
 }
 
@@ -136,6 +142,24 @@ impl PointListing {
     pub fn named(&self, word: &str) -> Option<&RestorePoint> {
         let has_id = |point: &RestorePoint| word.len() >= 8 && point.id.starts_with(word);
         self.points.iter().find(|point| has_id(point) || point.name.as_deref() == Some(word))
+    }
+
+    /// Like [`named`](Self::named), but fails if a restore has made the newest point of that name
+    /// from an older generation than the one before it, as it does on an outdated node.
+    pub fn unambiguously_named(&self, word: &str) -> Result<Option<&RestorePoint>> {
+        let is_meant =
+            |it: &&RestorePoint| it.is_before_restore() && it.name.as_deref() == Some(word);
+        let mut points = self.points.iter().filter(is_meant);
+        if let Some((last, earlier)) = points.next().zip(points.next()) {
+            let [about_last, about_earlier] = [last, earlier]
+                .map(|it| format!("{} ({} UTC, from {})", it.short_id(), it.time(), it.node));
+            ensure!(
+                last.generation_number() >= earlier.generation_number(),
+                "the last point {word}, {about_last}, may hold older data than the one before it, \
+                 {about_earlier}: choose one of them by its id"
+            );
+        }
+        Ok(self.named(word))
     }
 
     /// Returns the newest point that is not later than this time.
@@ -227,6 +251,21 @@ mod tests {
         assert_eq!(listing.expired("a", &plan, 8 * HOUR_MS), ["00000002aa", "d0000002"]);
         assert_eq!(listing.expired("a", &plan, 9_000 * HOUR_MS).len(), 4);
         assert!(listing.expired("a", &plan, 7 * HOUR_MS + 1).is_empty());
+    }
+
+    #[test]
+    fn an_undo_does_not_guess_if_an_outdated_copy_was_saved_last() {
+        let chosen = |generations: [&str; 2]| {
+            let all = [1, 2].into_iter().flat_map(|hour| point(hour, "a"));
+            let mut listing = PointListing::of(all.collect(), "office");
+            for (point, generation) in listing.points.iter_mut().rev().zip(generations) {
+                (point.name, point.generation) = (Some(BEFORE_RESTORE.into()), generation.into());
+            }
+            assert!(listing.unambiguously_named("00000002").is_ok_and(|it| it.is_some()));
+            listing.unambiguously_named(BEFORE_RESTORE).ok()?.map(|it| it.id.clone())
+        };
+        assert_eq!(chosen(["g9.n0.ab", "g10.n1.cd"]).as_deref(), Some("00000002aa"));
+        assert_eq!(chosen(["g10.n0.ab", "g9.n1.cd"]), None);
     }
 
     #[test]

@@ -11,6 +11,7 @@ use havre_core::status::WaitReason;
 use havre_lab::machines::{
     disks::Disks,
     firewall::{LinkFaults, MachineLink},
+    output_within,
 };
 
 use super::{BackupSite, LIMIT};
@@ -381,7 +382,26 @@ fn restored_files_that_were_never_served_are_not_saved_as_the_present_data() {
     assert_eq!(site.shell(0, "cat a z"), "old\nold\n");
     let state = site.does(0, "state");
     assert!(comes_true(|| site.tries(0, "backup restore --point latest --yes").is_ok()));
-    site.does(0, "backup restore --point before-restore --yes");
-    assert_eq!(site.shell(0, "cat a z"), "new\nnew\n");
+    // An undo may have to be repeated too.
+    for _ in 0..2 {
+        site.does(0, "backup restore --point before-restore --yes");
+        assert_eq!(site.shell(0, "cat a z"), "new\nnew\n");
+    }
     assert!(state.contains("data not up to date"), "{state}");
+}
+
+#[test]
+#[ignore = "soak: waits for several timeouts"]
+fn a_restore_ends_although_the_disk_of_the_other_node_hangs() {
+    need::disks();
+    let site = site_with_changed_files(Disks::Two);
+    site.shell(1, "fsfreeze -f ..");
+    let words = ["backup", "restore", "--point", "latest", "--yes"];
+    let restore = output_within(site.spawn(0, &words), LIMIT * 4);
+    let point = restore.is_ok().then(|| site.tries(0, "backup now"));
+    site.shell(1, "fsfreeze -u ..");
+    let said = String::from_utf8(restore.expect("it ends").stdout).expect("text");
+    assert!(said.contains("NOT PROTECTED") && matches!(point, Some(Ok(_))), "{said}{point:?}");
+    assert_eq!(site.pair.wait_until_whole(LIMIT).ok(), Some(0));
+    assert_eq!(site.shell(1, "cat a z"), "old\nold\n");
 }

@@ -11,6 +11,7 @@
 //! 6. Only `prim --force` defeats a running restore, and a restore that has ended refuses no start.
 //! 7. Diverged data are neither served after an administrator has rejected them, nor overwritten.
 //! 8. Files that an interrupted restore has left never count as the present data.
+//! 9. A job ends although the peer's disk hangs.
 
 mod administrator;
 mod job;
@@ -150,7 +151,8 @@ impl RestoreRun<'_> {
             0 => self.start_impatiently(),
             1 => self.cancel_on_hung_disk(),
             2 => self.cancel_after_replacing(),
-            3 | 4 if !self.has_witness() => self.repeat_after_rejection(),
+            3 => self.wait_for_hung_peer(),
+            4 | 5 if !self.has_witness() => self.repeat_after_rejection(),
             _ => self.restore_with_faults(),
         }
         self.direct.end_faults();

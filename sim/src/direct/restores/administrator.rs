@@ -75,22 +75,37 @@ impl RestoreRun<'_> {
         let (host, peer) = (self.host, self.host.other());
         self.restore_stopped_module();
         self.pass_until_locked();
-        let disk = |hangs| {
-            let faults = DiskFaults { area: DiskArea::Data, hangs, ..DiskFaults::default() };
-            let (who, fault) = (Selector::Host(host), DiskStep::Faults(faults));
-            PlanAction::Disk { who, fault, span: None }
-        };
         self.is_lock_left = self.job.is_some();
-        self.act(disk(true));
+        self.set_disk(host, true);
         self.end_job();
         self.give(peer, ModuleCommand::Start);
         self.pass(300);
         if self.is_lock_left && !self.direct.holds(Condition::PrimaryServes) {
             self.fail("a cancelled restore keeps the application down");
         }
-        self.act(disk(false));
+        self.set_disk(host, false);
         self.is_lock_left = false;
         HostId::DATA.into_iter().for_each(|it| _ = self.give(it, ModuleCommand::Start));
+    }
+
+    /// The peer's disk hangs during the restore, and the administrator waits for the job's end.
+    pub(super) fn wait_for_hung_peer(&mut self) {
+        self.begin_job(RestoreStart::Requested);
+        self.pass_until_locked();
+        let turns = self.rng.below(40);
+        self.pass(turns);
+        self.set_disk(self.host.other(), true);
+        // Each call passes at most five minutes.
+        (0..2).for_each(|_| self.pass_while(|run| run.job.is_some()));
+        if self.job.is_some() {
+            self.fail("the job does not end while the peer's disk hangs");
+        }
+    }
+
+    fn set_disk(&mut self, host: HostId, hangs: bool) {
+        let faults = DiskFaults { area: DiskArea::Data, hangs, ..DiskFaults::default() };
+        let (who, fault) = (Selector::Host(host), DiskStep::Faults(faults));
+        self.act(PlanAction::Disk { who, fault, span: None });
     }
 
     /// The restore of a stopped module is cancelled after it has changed some files, or all.
