@@ -93,6 +93,8 @@ pub enum WorkerReport {
     Stored(RestorePoint),
     /// The daemon answers with an empty line when it has stored the note.
     Note(RestoreNote),
+    /// The application runs on the restored data, so the restore must not be repeated.
+    TookEffect,
     Failed(String),
 }
 
@@ -357,18 +359,16 @@ async fn run(console: &Console, job: &BackupJob, makes_point: bool) -> Result<()
     input.write_all((serde_json::to_string(job)? + "\n").as_bytes()).await?;
     let (mut lines, mut failure) = (BufReader::new(output).lines(), None);
     let is_restore = job.task.is_restore();
-    let interrupted = |why: &str| match is_restore {
-        true => anyhow!("the restore was interrupted, because {why}. {}", recovery::PROMISE),
-        false => anyhow!("the job was interrupted, because {why}"),
-    };
-    let mut heard_at = Instant::now();
+    let interrupted = |why: &str, took_effect| interruption(console, job, why, took_effect);
+    let (mut heard_at, mut took_effect) = (Instant::now(), false);
     loop {
         let line = match timeout(Duration::from_millis(100), lines.next_line()).await {
             _ if is_cancelled(console, &job.module) => None,
             Ok(line) => line?,
             Err(_) if is_restore && heard_at.elapsed() > RESTORE_SILENCE_MAX => {
                 kill(&mut child).await;
-                return Err(interrupted("it has made no progress for 20 minutes; check the disks"));
+                let why = "it has made no progress for 20 minutes; check the disks";
+                return interrupted(why, took_effect);
             }
             Err(_) => continue,
         };
@@ -385,12 +385,8 @@ async fn run(console: &Console, job: &BackupJob, makes_point: bool) -> Result<()
                 drop(input.write_all(b"\n").await);
             }
             WorkerReport::Failed(why) => failure = Some(anyhow!(why)),
-            WorkerReport::Step(step) => {
-                let mut jobs = jobs(console);
-                let status = jobs.entry(job.module.clone()).or_default();
-                status.steps.push(step);
-                status.progress = None;
-            }
+            WorkerReport::TookEffect => took_effect = true,
+            WorkerReport::Step(step) => add_step(console, &job.module, step),
             WorkerReport::Progress(text) => {
                 jobs(console).entry(job.module.clone()).or_default().progress = Some(text);
             }
@@ -398,14 +394,37 @@ async fn run(console: &Console, job: &BackupJob, makes_point: bool) -> Result<()
     }
     if jobs(console).entry(job.module.clone()).or_default().process.take().is_none() {
         kill(&mut child).await;
-        return Err(interrupted("it was cancelled"));
+        return interrupted("it was cancelled", took_effect);
     }
     let status = child.wait().await?;
     match failure {
         None if status.success() => Ok(()),
-        None => Err(interrupted(&format!("its process has ended ({status})"))),
+        None => interrupted(&format!("its process has ended ({status})"), took_effect),
         Some(failure) => Err(failure),
     }
+}
+
+/// Returns the result of a job that was interrupted.
+fn interruption(console: &Console, job: &BackupJob, why: &str, took_effect: bool) -> Result<()> {
+    match (job.task.is_restore(), took_effect) {
+        (_, true) => {
+            let text = format!(
+                "The restore has taken effect. It no longer waits for the other node, because \
+                 {why}: `havre state` shows whether the module is protected."
+            );
+            add_step(console, &job.module, text);
+            Ok(())
+        }
+        (true, _) => bail!("the restore was interrupted, because {why}. {}", recovery::PROMISE),
+        (false, _) => bail!("the job was interrupted, because {why}"),
+    }
+}
+
+fn add_step(console: &Console, module: &str, step: String) {
+    let mut jobs = jobs(console);
+    let status = jobs.entry(module.to_owned()).or_default();
+    status.steps.push(step);
+    status.progress = None;
 }
 
 fn is_cancelled(console: &Console, module: &str) -> bool {

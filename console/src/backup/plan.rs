@@ -10,10 +10,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    BackupRequest, BackupTask, jobs,
-    points::RestorePoint,
-    recovery::{self, Recoveries},
-    repository, words,
+    BackupRequest, BackupTask, jobs, points::RestorePoint, recovery::Recoveries, repository, words,
 };
 use crate::{context::Console, words::Language};
 
@@ -110,10 +107,10 @@ pub(crate) fn summary(console: &Console, module: &str) -> BackupSummary {
         let since_ms = newest.as_ref().map_or(plan.since_ms, |it| it.time_ms);
         now_ms().abs_diff(since_ms) > MISSED_INTERVALS * plan.every_s * 1_000
     });
-    let is_down =
-        console.cluster_status().module(module).is_some_and(|it| it.verdict.serving.is_empty());
-    let restore_failure = jobs::restore_failure(console, module)
-        .filter(|_| is_down && recovery::is_pending(console, module));
+    let status = console.cluster_status();
+    let down = status.module(module).filter(|it| it.verdict.serving.is_empty());
+    let restore_failure =
+        down.and_then(|it| status.restore(it)).and(jobs::restore_failure(console, module));
     BackupSummary {
         plan,
         newest,

@@ -145,17 +145,20 @@ impl PointListing {
     }
 
     /// Like [`named`](Self::named), but fails if a restore has made the newest point of that name
-    /// from an older generation than the one before it, as it does on an outdated node.
+    /// from data that are not newer than an earlier one's, as it does on an outdated node.
     pub fn unambiguously_named(&self, word: &str) -> Result<Option<&RestorePoint>> {
         let is_meant =
             |it: &&RestorePoint| it.is_before_restore() && it.name.as_deref() == Some(word);
         let mut points = self.points.iter().filter(is_meant);
-        if let Some((last, earlier)) = points.next().zip(points.next()) {
+        // Each attempt at a restore saves the same generation again.
+        if let Some(last) = points.next()
+            && let Some(earlier) = points.find(|it| it.generation != last.generation)
+        {
             let [about_last, about_earlier] = [last, earlier]
                 .map(|it| format!("{} ({} UTC, from {})", it.short_id(), it.time(), it.node));
             ensure!(
-                last.generation_number() >= earlier.generation_number(),
-                "the last point {word}, {about_last}, may hold older data than the one before it, \
+                last.generation_number() > earlier.generation_number(),
+                "the last point {word}, {about_last}, may hold older data than an earlier one, \
                  {about_earlier}: choose one of them by its id"
             );
         }
@@ -255,8 +258,8 @@ mod tests {
 
     #[test]
     fn an_undo_does_not_guess_if_an_outdated_copy_was_saved_last() {
-        let chosen = |generations: [&str; 2]| {
-            let all = [1, 2].into_iter().flat_map(|hour| point(hour, "a"));
+        let chosen = |generations: [&str; 3]| {
+            let all = [1, 2, 3].into_iter().flat_map(|hour| point(hour, "a"));
             let mut listing = PointListing::of(all.collect(), "office");
             for (point, generation) in listing.points.iter_mut().rev().zip(generations) {
                 (point.name, point.generation) = (Some(BEFORE_RESTORE.into()), generation.into());
@@ -264,8 +267,10 @@ mod tests {
             assert!(listing.unambiguously_named("00000002").is_ok_and(|it| it.is_some()));
             listing.unambiguously_named(BEFORE_RESTORE).ok()?.map(|it| it.id.clone())
         };
-        assert_eq!(chosen(["g9.n0.ab", "g10.n1.cd"]).as_deref(), Some("00000002aa"));
-        assert_eq!(chosen(["g10.n0.ab", "g9.n1.cd"]), None);
+        assert_eq!(chosen(["g9.n0", "g10.n1", "g10.n1"]).as_deref(), Some("00000003aa"));
+        assert_eq!(chosen(["g8.n0", "g10.n0", "g9.n1"]), None);
+        assert_eq!(chosen(["g10.n0", "g9.n1", "g9.n1"]), None);
+        assert_eq!(chosen(["g8.n0", "g9.n0", "g9.n1"]), None);
     }
 
     #[test]

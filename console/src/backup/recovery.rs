@@ -65,12 +65,6 @@ pub(super) async fn store(console: &Console, module: &str, note: RestoreNote) ->
     Ok(())
 }
 
-/// Returns whether any node has a restore of this module that it may have to resume.
-pub(super) fn is_pending(console: &Console, module: &str) -> bool {
-    let note = |node| console.shared.get::<IgnoredAny>(&format!("{RESUME}/{node}/{module}"));
-    console.nodes().iter().any(|node| note(node).is_some())
-}
-
 /// The recovery of each module that has a note on this node.
 pub(super) struct Recoveries {
     begun: tokio::time::Instant,

@@ -34,18 +34,18 @@ crate::words::words! {
         "The last attempt has failed: {why}" "La dernière tentative a échoué : {why}"
         "Der letzte Versuch ist fehlgeschlagen: {why}" "El último intento ha fallado: {why}";
     cannot_resume(why)
-        "A restore is unfinished. If it cannot be completed, `havre prim --force` on the other \
-         server gives it up, but that server's data may be outdated. The last attempt at it has \
-         failed: {why}"
-        "Une restauration est inachevée. Si elle ne peut pas aboutir, `havre prim --force` sur \
-         l’autre serveur l’abandonne, mais les données de ce serveur peuvent être périmées. Sa \
-         dernière tentative a échoué : {why}"
-        "Eine Wiederherstellung ist unvollendet. Lässt sie sich nicht abschließen, gibt `havre \
-         prim --force` auf dem anderen Server sie auf; dessen Daten können aber veraltet sein. \
-         Ihr letzter Versuch ist fehlgeschlagen: {why}"
-        "Hay una restauración sin terminar. Si no puede completarse, `havre prim --force` en el \
-         otro servidor la abandona, pero los datos de ese servidor pueden estar desactualizados. \
-         Su último intento ha fallado: {why}";
+        "A restore is unfinished. If it cannot be completed, run `havre prim --force` on the \
+         server that was not being restored; its data may be outdated. The restore last failed on \
+         {why}"
+        "Une restauration est inachevée. Si elle ne peut pas aboutir, lancez `havre prim --force` \
+         sur le serveur qui n’était pas restauré ; ses données peuvent être périmées. Le dernier \
+         échec a eu lieu sur {why}"
+        "Eine Wiederherstellung ist unvollendet. Lässt sie sich nicht abschließen, führen Sie \
+         `havre prim --force` auf dem nicht wiederhergestellten Server aus; seine Daten können \
+         veraltet sein. Zuletzt scheiterte sie auf {why}"
+        "Hay una restauración sin terminar. Si no puede completarse, ejecute `havre prim --force` \
+         en el servidor que no se estaba restaurando; sus datos pueden estar desactualizados. El \
+         último fallo ocurrió en {why}";
     alarm_title(module)
         "{module}: restore points are not being made"
         "{module} : les points de restauration ne sont pas créés"

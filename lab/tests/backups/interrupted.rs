@@ -405,3 +405,18 @@ fn a_restore_ends_although_the_disk_of_the_other_node_hangs() {
     assert_eq!(site.pair.wait_until_whole(LIMIT).ok(), Some(0));
     assert_eq!(site.shell(1, "cat a z"), "old\nold\n");
 }
+
+#[test]
+#[ignore = "soak: waits for several timeouts"]
+fn a_restore_that_is_cancelled_after_it_has_taken_effect_succeeds() {
+    need::disks();
+    let site = site_with_changed_files(Disks::Two);
+    // The hung disk keeps the restore in its last step.
+    site.shell(1, "fsfreeze -f ..");
+    let mut restore = site.restore_until(0, "runs on the restored data");
+    let cancelled = site.tries(0, "backup cancel");
+    site.shell(1, "fsfreeze -u ..");
+    assert!(cancelled.is_ok() && restore.wait().expect("it ends").success(), "{cancelled:?}");
+    assert_eq!(site.pair.wait_until_whole(LIMIT).ok(), Some(0));
+    assert_eq!(site.shell(1, "cat a z"), "old\nold\n");
+}
