@@ -296,7 +296,6 @@ impl RunningRestore<'_> {
             }
             RestoreAction::Replace => self.replace()?,
             RestoreAction::Serves => {
-                report(&WorkerReport::TookEffect);
                 self.keeper.store(RestoreNote::Resumption(None))?;
                 step(format!("{name} runs on the restored data."));
             }

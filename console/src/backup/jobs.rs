@@ -93,8 +93,6 @@ pub enum WorkerReport {
     Stored(RestorePoint),
     /// The daemon answers with an empty line when it has stored the note.
     Note(RestoreNote),
-    /// The application runs on the restored data, so the restore must not be repeated.
-    TookEffect,
     Failed(String),
 }
 
@@ -359,8 +357,9 @@ async fn run(console: &Console, job: &BackupJob, makes_point: bool) -> Result<()
     input.write_all((serde_json::to_string(job)? + "\n").as_bytes()).await?;
     let (mut lines, mut failure) = (BufReader::new(output).lines(), None);
     let is_restore = job.task.is_restore();
-    let interrupted = |why: &str, took_effect| interruption(console, job, why, took_effect);
-    let (mut heard_at, mut took_effect) = (Instant::now(), false);
+    let interrupted = |why: &str, replaces| interruption(console, job, why, replaces);
+    let mut replaces = matches!(job.task, BackupTask::Resume { .. });
+    let mut heard_at = Instant::now();
     loop {
         let line = match timeout(Duration::from_millis(100), lines.next_line()).await {
             _ if is_cancelled(console, &job.module) => None,
@@ -368,7 +367,7 @@ async fn run(console: &Console, job: &BackupJob, makes_point: bool) -> Result<()
             Err(_) if is_restore && heard_at.elapsed() > RESTORE_SILENCE_MAX => {
                 kill(&mut child).await;
                 let why = "it has made no progress for 20 minutes; check the disks";
-                return interrupted(why, took_effect);
+                return interrupted(why, replaces);
             }
             Err(_) => continue,
         };
@@ -380,12 +379,12 @@ async fn run(console: &Console, job: &BackupJob, makes_point: bool) -> Result<()
             }
             WorkerReport::Stored(_) => {}
             WorkerReport::Note(note) => {
+                replaces |= matches!(note, RestoreNote::Resumption(Some(_)));
                 recovery::store(console, &job.module, note).await?;
                 // The job may have been cancelled meanwhile.
                 drop(input.write_all(b"\n").await);
             }
             WorkerReport::Failed(why) => failure = Some(anyhow!(why)),
-            WorkerReport::TookEffect => took_effect = true,
             WorkerReport::Step(step) => add_step(console, &job.module, step),
             WorkerReport::Progress(text) => {
                 jobs(console).entry(job.module.clone()).or_default().progress = Some(text);
@@ -394,18 +393,28 @@ async fn run(console: &Console, job: &BackupJob, makes_point: bool) -> Result<()
     }
     if jobs(console).entry(job.module.clone()).or_default().process.take().is_none() {
         kill(&mut child).await;
-        return interrupted("it was cancelled", took_effect);
+        return interrupted("it was cancelled", replaces);
     }
     let status = child.wait().await?;
     match failure {
         None if status.success() => Ok(()),
-        None => interrupted(&format!("its process has ended ({status})"), took_effect),
+        None => interrupted(&format!("its process has ended ({status})"), replaces),
         Some(failure) => Err(failure),
     }
 }
 
-/// Returns the result of a job that was interrupted.
-fn interruption(console: &Console, job: &BackupJob, why: &str, took_effect: bool) -> Result<()> {
+/// Returns the result of a job that was interrupted. `replaces` says whether it is a restore that
+/// has come as far as replacing the files.
+fn interruption(console: &Console, job: &BackupJob, why: &str, replaces: bool) -> Result<()> {
+    let serves_restored_data = |own: &ModuleStatus| {
+        let is_serving = is_primary(own) && own.phase == Phase::Ready;
+        is_serving
+            && own.failed_script.is_none()
+            && own.lineage.current.is_some_and(|it| it.is_restore())
+    };
+    let status = console.cluster_status();
+    let took_effect = replaces
+        && status.status(console.own_name(), &job.module).is_some_and(serves_restored_data);
     match (job.task.is_restore(), took_effect) {
         (_, true) => {
             let text = format!(
@@ -437,12 +446,34 @@ async fn kill(child: &mut Child) {
     if let Some(worker) = child.id().and_then(|it| Pid::from_raw(it.cast_signed())) {
         // restic removes its lock when it is interrupted, unless its output has been closed.
         let _ = kill_process(worker, Signal::STOP);
-        let _ = kill_process_group(worker, Signal::INT);
-        tokio::time::sleep(Duration::from_secs(2)).await;
+        // The worker must not get this signal, because it would die before it has halted.
+        for program in living_children(worker) {
+            let _ = kill_process(program, Signal::INT);
+        }
+        // On a busy machine, restic needs longer.
+        for _ in 0..4 {
+            tokio::time::sleep(Duration::from_secs(2)).await;
+            if living_children(worker).is_empty() {
+                break;
+            }
+        }
         let _ = kill_process_group(worker, Signal::KILL);
     }
     // The next job needs the module's lock, but a process that waits for a hung disk does not end.
     drop(timeout(Duration::from_secs(1), child.wait()).await);
+}
+
+#[cfg(unix)]
+fn living_children(parent: Pid) -> Vec<Pid> {
+    let pid = |text: &str| Pid::from_raw(text.parse().ok()?);
+    let child = |process: std::fs::DirEntry| {
+        let stat = std::fs::read_to_string(process.path().join("stat")).ok()?;
+        // The process's name is followed by its state and its parent.
+        let mut fields = stat.rsplit(')').next()?.split_whitespace();
+        let is_child = fields.next()? != "Z" && pid(fields.next()?)? == parent;
+        pid(process.file_name().to_str()?).filter(|_| is_child)
+    };
+    std::fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(child).collect()
 }
 
 /// Ends the job of a module, on whichever node it runs.
@@ -466,7 +497,7 @@ pub(super) async fn cancel(console: &Console, caller: &Caller, module: &str) -> 
     );
     // The caller's next command must not find the job running, unless the state disk hangs.
     let is_ending = || status(console, module).is_some_and(|it| it.running && it.process.is_none());
-    let limit = Instant::now() + Duration::from_secs(10);
+    let limit = Instant::now() + Duration::from_secs(12);
     while is_ending() && Instant::now() < limit {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
