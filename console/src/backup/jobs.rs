@@ -406,27 +406,26 @@ async fn run(console: &Console, job: &BackupJob, makes_point: bool) -> Result<()
 /// Returns the result of a job that was interrupted. `replaces` says whether it is a restore that
 /// has come as far as replacing the files.
 fn interruption(console: &Console, job: &BackupJob, why: &str, replaces: bool) -> Result<()> {
-    let serves_restored_data = |own: &ModuleStatus| {
-        let is_serving = is_primary(own) && own.phase == Phase::Ready;
-        is_serving
-            && own.failed_script.is_none()
-            && own.lineage.current.is_some_and(|it| it.is_restore())
-    };
+    ensure!(job.task.is_restore(), "the job was interrupted, because {why}");
     let status = console.cluster_status();
-    let took_effect = replaces
-        && status.status(console.own_name(), &job.module).is_some_and(serves_restored_data);
-    match (job.task.is_restore(), took_effect) {
-        (_, true) => {
-            let text = format!(
-                "The restore has taken effect. It no longer waits for the other node, because \
-                 {why}: `havre state` shows whether the module is protected."
-            );
-            add_step(console, &job.module, text);
-            Ok(())
-        }
-        (true, _) => bail!("the restore was interrupted, because {why}. {}", recovery::PROMISE),
-        (false, _) => bail!("the job was interrupted, because {why}"),
-    }
+    let promoted = status.status(console.own_name(), &job.module).filter(|own| {
+        replaces && is_primary(own) && own.lineage.current.is_some_and(|it| it.is_restore())
+    });
+    let Some(own) = promoted else {
+        bail!("the restore was interrupted, because {why}. {}", recovery::PROMISE);
+    };
+    ensure!(
+        own.phase == Phase::Ready && own.failed_script.is_none(),
+        "the restore was interrupted, because {why}, but the module is already starting on the \
+         RESTORED data: `havre state` shows the result, and `havre backup list` shows the point \
+         that undoes the restore, if the former data were saved"
+    );
+    let text = format!(
+        "The restore has taken effect. It no longer waits for the other node, because {why}: \
+         `havre state` shows whether the module is protected."
+    );
+    add_step(console, &job.module, text);
+    Ok(())
 }
 
 fn add_step(console: &Console, module: &str, step: String) {
