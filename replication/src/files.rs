@@ -10,6 +10,7 @@ pub mod encoder;
 pub mod exclusions;
 pub mod geometry;
 pub mod history;
+pub mod housekeeping;
 pub mod intent_log;
 pub mod labels;
 pub mod links;

@@ -154,6 +154,11 @@ pub trait FileHandle: Any + Debug + Send + Sync {
         self.read_at(buffer, offset)
     }
 
+    /// Returns the user who owns the entries that this process creates.
+    fn own_user(&self) -> u32 {
+        0
+    }
+
     /// Returns the free space on the file system, or `None` if it is unknown.
     fn free_bytes(&self) -> Option<u64> {
         None

@@ -14,6 +14,7 @@
 //! | [`fs`] | defines the file system operations that a server or the simulator provides |
 //! | [`files::directories`] | opens paths below the replicated directories |
 //! | [`files::exclusions`] | decides which entries are not replicated |
+//! | [`files::housekeeping`] | opens and recovers the folder of Havre's own files |
 //! | [`files::selection`] | chooses the dirty regions of an operation |
 //! | [`files::dirty_set`] | stores the dirty regions durably in the write-intent log |
 //! | [`files::intent_log`] | defines the format of the write-intent log, and recovers it |

@@ -25,7 +25,7 @@ use havre_core::{
     },
     status::{ModuleStatus, WaitReason},
 };
-use havre_linux::storage::volume::backup::{BackedUpData, RestoreSource, staging_of};
+use havre_linux::storage::volume::backup::{BackedUpData, RestoreSource};
 use havre_runtime::{
     api::client::AdminClient,
     events::time::now_ms,
@@ -173,10 +173,11 @@ impl ModuleRestore<'_> {
                 point.short_id(),
                 point.time()
             ));
-            data.prepare_staging(point.bytes)?;
-            data.directories
-                .iter()
-                .try_for_each(|it| unpack(restic, point, it, &staging_of(it)))?;
+            for (directory, staging) in
+                data.directories.iter().zip(data.prepare_staging(point.bytes)?)
+            {
+                unpack(restic, point, directory, &staging)?;
+            }
         }
         Ok(saver.is_some())
     }

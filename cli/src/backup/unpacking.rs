@@ -10,7 +10,7 @@ use havre_console::backup::{
     points::{RAW_NAMES, RestorePoint},
     restic::{Restic, pattern_of},
 };
-use havre_linux::storage::volume::backup::raw_names;
+use havre_linux::storage::volume::backup::{StagingFolder, raw_names};
 use havre_runtime::system::store::create_private_dir;
 
 use super::work::step;
@@ -19,18 +19,19 @@ pub(super) fn unpack(
     restic: &Restic<'_>,
     point: &RestorePoint,
     path: &Path,
-    into: &Path,
+    staging: &StagingFolder,
 ) -> Result<()> {
     // restic has had this option since version 0.15.
     let help = restic.run(&["restore", "--help"])?;
     let sparse = String::from_utf8_lossy(&help).contains("--sparse").then_some("--sparse");
     let include = format!("--include={}", pattern_of(path));
     let words = ["restore", "--no-lock", &include].into_iter().chain(sparse).map(OsStr::new);
+    let into = staging.path()?;
     let rest = ["--target".as_ref(), into.as_os_str(), "--".as_ref(), point.id.as_ref()];
     restic.run_in(Path::new("/"), &Vec::from_iter(words.chain(rest)))?;
     let Some(description) = &point.raw_names else { return Ok(()) };
     let raw = restic.run(&["dump", "--no-lock", "--", description, &format!("/{RAW_NAMES}")])?;
-    Ok(raw_names::repair(into, &serde_json::from_slice::<Vec<_>>(&raw)?)?)
+    Ok(raw_names::repair(&*staging.open()?, &serde_json::from_slice::<Vec<_>>(&raw)?)?)
 }
 
 /// Unpacks one file or folder. A relative path begins in the point's only directory.
@@ -54,7 +55,7 @@ pub(super) fn extract(
     let is_empty = into.read_dir().map_or(true, |mut entries| entries.next().is_none());
     ensure!(into.is_absolute() && is_empty, "{} must be a new or empty folder", into.display());
     create_private_dir(into).with_context(|| into.display().to_string())?;
-    unpack(restic, point, &path, into)?;
+    StagingFolder::fill(into, |staging| unpack(restic, point, &path, staging))?;
     let unpacked = into.join(path.strip_prefix("/")?);
     ensure!(unpacked.symlink_metadata().is_ok(), "the point does not contain {}", path.display());
     step(format!("The version of {} UTC is now at {}.", point.time(), unpacked.display()));

@@ -109,6 +109,11 @@ impl LabelNotes {
         self.in_use.push(at);
     }
 
+    /// Notes that the label of a directory has a new file. `number` counts the directories in use.
+    pub fn relabel(&mut self, number: usize, id: LabelFileId) {
+        self.notes[self.in_use[number]].inode = id.current;
+    }
+
     /// Stops using all directories.
     pub fn end(&mut self) {
         self.in_use.clear();

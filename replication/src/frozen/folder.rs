@@ -16,31 +16,26 @@ use std::{
 
 use havre_core::{
     mutant::{self, Mutant},
-    replication::record::{Location, RenameMode},
+    replication::record::{FileTime, Location, RenameMode},
 };
 
 use super::{CopyProgress, changes::FrozenChanges, copier::TreeCopier};
 use crate::{
     files::{
-        directories::ReplicatedDirectories,
-        exclusions::{ExcludedEntries, HOUSEKEEPING},
-        links, removal,
+        directories::ReplicatedDirectories, exclusions::ExcludedEntries, housekeeping, links,
+        removal,
     },
     fs::{FileHandle, Handle, ITSELF, InodeKind, InodeStatus, NewEntry, OpenFor, found},
 };
 
 /// The name of the frozen copy's folder in the housekeeping directory.
 pub const FROZEN: &[u8] = b"frozen";
-/// The path of the frozen data below a replicated directory.
-pub const FROZEN_DATA: &str = ".havre/frozen/data";
 /// The folder in the housekeeping directory into which a restore point is unpacked.
 pub const STAGING: &str = "restore";
 /// The name under which the staging folder of an interrupted restore is removed.
 pub const DISCARDED: &[u8] = b"restore-discarded";
-const FOLDER: &[u8] = b".havre/frozen";
+const DATA: &[u8] = b"data";
 const COMPLETE: &[u8] = b"complete";
-/// The path of the token below a replicated directory.
-pub const FROZEN_TOKEN: &str = ".havre/frozen/complete";
 
 /// Performs the steps of a refresh. After an error, the next pass compares everything.
 #[derive(Debug)]
@@ -118,33 +113,47 @@ impl FrozenCopy {
     fn open(&self, root: u8, top: &[u8]) -> io::Result<FrozenPart> {
         let live = self.live.only(root)?;
         let directory = &**live.root(0)?;
-        let (is_first, housekeeping) = (!exists(directory), subfolder(directory, HOUSEKEEPING)?);
+        let (is_first, housekeeping) = (!exists(directory), housekeeping::ensure(directory)?);
         let has_reflinks = has_reflinks(&*housekeeping);
         if is_first {
             check_room(&live, Some(top).filter(|_| !has_reflinks))?;
         }
         let folder = subfolder(&*housekeeping, FROZEN)?;
-        let data = (subfolder(&*folder, b"data")?, ExcludedEntries::default());
+        let data = (subfolder(&*folder, DATA)?, ExcludedEntries::default());
         let trees = (live.clone(), ReplicatedDirectories::new([data]));
         let copier = TreeCopier::new(trees, subfolder(&*folder, b"links")?, has_reflinks);
         Ok(FrozenPart { folder, copier, token: None })
     }
 }
 
+fn open_folder(directory: &dyn FileHandle) -> io::Result<Handle> {
+    housekeeping::open(directory)?.open(FROZEN, OpenFor::Entries)
+}
+
+/// Opens the frozen data of a replicated directory.
+pub fn open_data(directory: &dyn FileHandle) -> io::Result<Handle> {
+    open_folder(directory)?.open(DATA, OpenFor::Entries)
+}
+
+/// Returns when the frozen copy of a replicated directory was completed.
+pub fn completed_at(directory: &dyn FileHandle) -> io::Result<FileTime> {
+    Ok(open_folder(directory)?.status(COMPLETE)?.attributes.modified)
+}
+
 /// Returns whether a replicated directory has a frozen copy, which need not be complete.
 pub fn exists(directory: &dyn FileHandle) -> bool {
-    directory.open(FOLDER, OpenFor::Entries).is_ok()
+    open_folder(directory).is_ok()
 }
 
 /// Returns the token of a replicated directory's frozen copy, or `None` if it is not complete.
 pub fn token_of(directory: &dyn FileHandle) -> Option<u64> {
-    let link = directory.open(FOLDER, OpenFor::Entries).and_then(|it| it.read_link(COMPLETE));
+    let link = open_folder(directory).and_then(|it| it.read_link(COMPLETE));
     String::from_utf8(link.ok()?).ok()?.parse().ok()
 }
 
 /// Removes the frozen copy of a replicated directory.
 pub fn remove(directory: &dyn FileHandle) -> io::Result<()> {
-    let Some(folder) = found(directory.open(FOLDER, OpenFor::Entries))? else { return Ok(()) };
+    let Some(folder) = found(open_folder(directory))? else { return Ok(()) };
     unseal(&*folder)?;
     // The walk may fail where the removal does not, for example in a very deep tree.
     let _ = empty_large_files(folder);
@@ -171,7 +180,7 @@ fn empty_large_files(folder: Handle) -> io::Result<()> {
 /// Renames the staging folder to [`DISCARDED`], so that its removal cannot disturb a later restore.
 /// Returns whether there is anything to remove.
 pub fn discard_staging(directory: &dyn FileHandle) -> bool {
-    directory.open(HOUSEKEEPING, OpenFor::Entries).is_ok_and(|own| {
+    housekeeping::open(directory).is_ok_and(|own| {
         own.rename(STAGING.as_bytes(), (&*own, DISCARDED), RenameMode::Replace).is_ok()
             || own.status(DISCARDED).is_ok()
     })
@@ -179,9 +188,14 @@ pub fn discard_staging(directory: &dyn FileHandle) -> bool {
 
 /// Removes a tree from the housekeeping directory of a replicated directory.
 pub fn remove_own(directory: &dyn FileHandle, name: &[u8]) -> io::Result<()> {
-    let Some(own) = found(directory.open(HOUSEKEEPING, OpenFor::Entries))? else { return Ok(()) };
+    let Some(own) = found(housekeeping::open(directory))? else { return Ok(()) };
+    remove_tree(&own, name)
+}
+
+/// Removes a tree from one of Havre's own folders.
+pub fn remove_tree(own: &Handle, name: &[u8]) -> io::Result<()> {
     let places = ReplicatedDirectories::new([(own.clone(), ExcludedEntries::default())]);
-    removal::remove(&places, &*own, name, &Location::new(0, name)).map(drop)
+    removal::remove(&places, &**own, name, &Location::new(0, name)).map(drop)
 }
 
 /// Returns how much of a file system is left to replication. The frozen copy is removed if less
@@ -211,7 +225,7 @@ fn check_room(live: &ReplicatedDirectories, copied: Option<&[u8]>) -> io::Result
     }
 }
 
-fn unseal(folder: &dyn FileHandle) -> io::Result<()> {
+pub(crate) fn unseal(folder: &dyn FileHandle) -> io::Result<()> {
     found(folder.unlink(COMPLETE))?;
     folder.sync()
 }

@@ -14,15 +14,15 @@ use havre_core::{
 use super::{
     CopyProgress,
     copier::TreeCopier,
-    folder::{has_reflinks, remove_own, subfolder},
+    folder::{has_reflinks, remove_own, remove_tree, subfolder},
 };
 use crate::{
-    files::{directories::ReplicatedDirectories, exclusions::HOUSEKEEPING},
-    fs::{FileHandle, Handle, OpenFor, found},
+    files::{directories::ReplicatedDirectories, housekeeping},
+    fs::{FileHandle, Handle, found},
 };
 
-const UNFINISHED: &[u8] = b"restoring";
-const FINISHED: &[u8] = b"restored";
+pub(crate) const UNFINISHED: &[u8] = b"restoring";
+pub(crate) const FINISHED: &[u8] = b"restored";
 const ANCHORS: &[u8] = b"restore-links";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,8 +35,10 @@ pub enum RestoreMark {
 }
 
 impl RestoreMark {
+    /// Reads the mark. Recovers the housekeeping folder first, so that no rename can hide a mark.
     pub fn of(directory: &dyn FileHandle) -> io::Result<Option<Self>> {
-        let Some(own) = found(directory.open(HOUSEKEEPING, OpenFor::Entries))? else {
+        housekeeping::recover(directory)?;
+        let Some(own) = found(housekeeping::open(directory))? else {
             return Ok(None);
         };
         if found(own.status(UNFINISHED))?.is_some() {
@@ -52,18 +54,20 @@ impl RestoreMark {
         }
         // The anchors of an interrupted restore are hard links to live files.
         remove_own(directory, ANCHORS)?;
-        let own = directory.open(HOUSEKEEPING, OpenFor::Entries)?;
+        let own = housekeeping::open(directory)?;
         found(own.unlink(FINISHED))?;
         found(own.unlink(UNFINISHED))?;
         own.sync()
     }
 
-    fn begin(directory: &dyn FileHandle) -> io::Result<()> {
-        let own = subfolder(directory, HOUSEKEEPING)?;
+    fn begin(own: &dyn FileHandle) -> io::Result<()> {
         match own.create(UNFINISHED, 0o600) {
-            Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error),
-            _ => own.sync().and_then(|()| directory.sync()),
+            // On a full disk the mark stays empty, and is valid all the same.
+            Ok(mark) => drop(mark.write_at(housekeeping::SIGNATURE, 0).and_then(|()| mark.sync())),
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
+            Err(error) => return Err(error),
         }
+        own.sync()
     }
 }
 
@@ -76,25 +80,29 @@ pub fn restore(
     top: &[u8],
     progress: CopyProgress<'_>,
 ) -> io::Result<()> {
-    let mark = || sources.iter().try_for_each(|(root, _)| RestoreMark::begin(&**live.root(*root)?));
+    let folders = sources.iter().map(|(root, _)| housekeeping::ensure(&**live.root(*root)?));
+    let folders = folders.collect::<io::Result<Vec<_>>>()?;
+    let mark = || {
+        folders.iter().try_for_each(|own| RestoreMark::begin(&**own))?;
+        sources.iter().try_for_each(|(root, _)| live.root(*root)?.sync())
+    };
     let is_late = mutant::active(Mutant::FrozenRestoreMarkedLate);
     if !is_late {
         mark()?;
     }
-    for (root, source) in sources {
+    for ((root, source), own) in sources.iter().zip(&folders) {
         let (to, directory) = (live.only(*root)?, &**live.root(*root)?);
-        remove_own(directory, ANCHORS)?;
-        let anchors = subfolder(&*subfolder(directory, HOUSEKEEPING)?, ANCHORS)?;
+        remove_tree(own, ANCHORS)?;
+        let anchors = subfolder(&**own, ANCHORS)?;
         let (from, has_reflinks) = (to.clone().moved_to(source.clone()), has_reflinks(&*anchors));
         TreeCopier::new((from, to), anchors, has_reflinks).copy_all(top, progress)?;
-        remove_own(directory, ANCHORS)?;
+        remove_tree(own, ANCHORS)?;
         directory.sync_file_system()?;
     }
     if is_late {
         mark()?;
     }
-    for (root, _) in sources {
-        let own = live.root(*root)?.open(HOUSEKEEPING, OpenFor::Entries)?;
+    for own in folders {
         own.rename(UNFINISHED, (&*own, FINISHED), RenameMode::Replace)?;
         own.sync()?;
     }

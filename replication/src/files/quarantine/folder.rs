@@ -1,14 +1,14 @@
 //! Finds unused names in a quarantine folder, and makes durable copies of files.
 
-use std::{
-    io::{self, ErrorKind},
-    sync::Arc,
-};
+use std::io::{self, ErrorKind};
 
 use havre_core::replication::record::{Location, RenameMode};
 
 use crate::{
-    files::{directories::ReplicatedDirectories, exclusions::HOUSEKEEPING, resync::set_attributes},
+    files::{
+        directories::ReplicatedDirectories, exclusions::HOUSEKEEPING, housekeeping,
+        resync::set_attributes,
+    },
     fs::{EntryOf, FileHandle, Handle, ITSELF, InodeStatus, NewEntry, OpenFor, found, set_xattrs},
 };
 
@@ -39,9 +39,9 @@ impl QuarantinePlace {
     ) -> io::Result<Self> {
         let (parent, name) = entry.split().ok_or(ErrorKind::InvalidInput)?;
         let above = parent.path.split(|byte| *byte == b'/').filter(|part| !part.is_empty());
-        let dir = Arc::clone(places.root(entry.root)?);
-        let mut place = Self { dir, location: Location::new(entry.root, *b"") };
-        for part in [HOUSEKEEPING, DIVERGED, folder].into_iter().chain(above) {
+        let dir = housekeeping::ensure(&**places.root(entry.root)?)?;
+        let mut place = Self { dir, location: Location::new(entry.root, HOUSEKEEPING) };
+        for part in [DIVERGED, folder].into_iter().chain(above) {
             place = place.enter(part)?;
         }
         for name in versions(name) {
@@ -95,7 +95,7 @@ impl DraftCopy {
         from: &dyn FileHandle,
         status: &InodeStatus,
     ) -> io::Result<Self> {
-        let draft = Self { housekeeping: open_or_create(root, HOUSEKEEPING)? };
+        let draft = Self { housekeeping: housekeeping::ensure(root)? };
         draft.remove();
         let to = draft.housekeeping.create(DRAFT, 0o600)?;
         if !to.reflink(from) {

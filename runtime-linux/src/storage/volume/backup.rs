@@ -4,39 +4,33 @@
 pub mod raw_names;
 
 use std::{
-    ffi::OsStr,
     fs, io,
     os::{
-        fd::AsFd as _,
+        fd::{AsFd as _, AsRawFd as _},
         unix::{ffi::OsStrExt as _, fs::MetadataExt as _},
     },
     path::{Path, PathBuf},
-    time::SystemTime,
+    time::{Duration, SystemTime},
 };
 
 use anyhow::{Context as _, Result, ensure};
 use havre_core::{
     config::module::{ReplicatedKind, RfsConfig},
+    replication::record::RenameMode,
     restoration::RestoreStart,
 };
 use havre_replication::{
-    files::{
-        directories::ReplicatedDirectories,
-        exclusions::{ExcludedEntries, HOUSEKEEPING},
-    },
+    files::{directories::ReplicatedDirectories, exclusions::ExcludedEntries, housekeeping},
     frozen::{
         CopyProgress,
-        folder::{self, FROZEN_DATA, FROZEN_TOKEN, STAGING},
+        folder::{self, STAGING},
         restore::{self, RestoreMark},
     },
-    fs::OpenFor,
+    fs::{FileHandle, Handle, ITSELF, OpenFor},
 };
-use havre_runtime::{
-    system::store::create_private_dir,
-    volume::{block::IMAGE_NAME, frozen::restoring},
-};
+use havre_runtime::volume::{block::IMAGE_NAME, frozen::restoring};
 use rustix::{
-    fs::{CWD, StatVfsMountFlags},
+    fs::StatVfsMountFlags,
     mount::{
         MountPropagationFlags, MoveMountFlags, OpenTreeFlags, UnmountFlags, mount_change,
         move_mount, open_tree, unmount,
@@ -44,7 +38,11 @@ use rustix::{
     thread::UnshareFlags,
 };
 
-use super::{fs::root_handle, readonly, restrict::restrict};
+use super::{
+    fs::{descriptor, handle, root_handle},
+    readonly,
+    restrict::restrict,
+};
 use crate::{fuse, process::namespace};
 
 /// The replicated directories that take part in a backup or a restore.
@@ -57,13 +55,50 @@ pub struct BackedUpData<'a> {
 /// Where the data of a restore come from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RestoreSource {
-    /// Each directory was unpacked, with its whole path, below its [`staging_of`] folder.
+    /// Each directory was unpacked, with its whole path, below its [`StagingFolder`].
     Staging,
     FrozenCopy,
 }
 
-pub fn staging_of(directory: &Path) -> PathBuf {
-    directory.join(OsStr::from_bytes(HOUSEKEEPING)).join(STAGING)
+/// An empty folder into which another program unpacks files as root. It lies in a private folder,
+/// because the program gives the unpacked folders to their owners while it still uses their paths.
+#[derive(Debug)]
+pub struct StagingFolder {
+    private: Handle,
+}
+
+impl StagingFolder {
+    fn create(private: Handle) -> io::Result<Self> {
+        folder::remove_tree(&private, STAGING.as_bytes())?;
+        housekeeping::ensure_private(&*private, STAGING.as_bytes())?;
+        Ok(Self { private })
+    }
+
+    /// Lets `unpack` fill a staging folder, and then moves its entries into `destination`.
+    pub fn fill(destination: &Path, unpack: impl FnOnce(&Self) -> Result<()>) -> Result<()> {
+        const NAME: &[u8] = b".havre-unpacking";
+        let top = root_handle(destination)?;
+        let staging = Self::create(housekeeping::ensure_private(&*top, NAME)?)?;
+        let moved = unpack(&staging).and_then(|()| {
+            let folder = staging.open()?;
+            for (name, _) in folder.entries()? {
+                folder.rename(&name, (&*top, &name), RenameMode::Replace)?;
+            }
+            Ok(())
+        });
+        let removed = folder::remove_tree(&staging.private, STAGING.as_bytes());
+        moved.and(removed.and_then(|()| top.remove_directory(NAME)).map_err(Into::into))
+    }
+
+    pub fn open(&self) -> io::Result<Handle> {
+        self.private.open(STAGING.as_bytes(), OpenFor::Entries)
+    }
+
+    /// Returns a path for other programs, which leads through this process's descriptor.
+    pub fn path(&self) -> io::Result<PathBuf> {
+        let number = descriptor(&*self.private).as_raw_fd();
+        Ok(fs::canonicalize("/proc/self/fd")?.join(number.to_string()).join(STAGING))
+    }
 }
 
 impl BackedUpData<'_> {
@@ -80,7 +115,8 @@ impl BackedUpData<'_> {
             for directory in &self.directories {
                 let place = || format!("cannot show the frozen copy at {}", directory.display());
                 let root = root_handle(directory).with_context(place)?;
-                views.push((directory, root, show_frozen_copy(directory).with_context(place)?));
+                let identity = show_frozen_copy(directory, &*root).with_context(place)?;
+                views.push((directory, root, identity));
             }
             let check = || {
                 views.iter().try_for_each(|(directory, root, identity)| {
@@ -125,7 +161,8 @@ impl BackedUpData<'_> {
             let is_complete = tokens.iter().all(|token| token.is_some() && *token == tokens[0]);
             let first = self.directories.first().filter(|_| is_complete);
             let first = first.context("this node has no complete frozen copy")?;
-            Ok(first.join(FROZEN_TOKEN).symlink_metadata()?.modified()?)
+            let time = folder::completed_at(&*root_handle(first)?)?;
+            Ok(SystemTime::UNIX_EPOCH + Duration::new(time.seconds.try_into()?, time.nanoseconds))
         })
     }
 
@@ -158,23 +195,26 @@ impl BackedUpData<'_> {
         }
     }
 
-    /// Creates empty staging folders. The frozen copy is removed if its room may be needed.
-    pub fn prepare_staging(&self, needed_bytes: u64) -> Result<()> {
+    /// Creates a staging folder in each directory. The frozen copy is removed if its room may be
+    /// needed.
+    pub fn prepare_staging(&self, needed_bytes: u64) -> Result<Vec<StagingFolder>> {
+        let mut folders = Vec::new();
         for directory in &self.directories {
             let prepare = || {
                 let root = root_handle(directory)?;
-                folder::remove_own(&*root, STAGING.as_bytes())?;
+                let own = housekeeping::ensure(&*root)?;
+                folder::remove_tree(&own, STAGING.as_bytes())?;
                 let needed_bytes = needed_bytes.saturating_mul(2) + folder::reserve_bytes(&*root);
                 if root.free_bytes().is_some_and(|free| free < needed_bytes) {
                     folder::remove(&*root)?;
                 }
-                create_private_dir(&staging_of(directory))
+                StagingFolder::create(own)
             };
-            prepare().with_context(|| {
+            folders.push(prepare().with_context(|| {
                 format!("{} must exist and be writable on this node", directory.display())
-            })?;
+            })?);
         }
-        Ok(())
+        Ok(folders)
     }
 
     pub fn remove_staging(&self) -> io::Result<()> {
@@ -188,14 +228,15 @@ impl BackedUpData<'_> {
         let (mut roots, mut sources) = (Vec::new(), Vec::new());
         for config in self.rfs.directories.iter().filter(|it| self.directories.contains(&it.dir)) {
             let root = root_handle(&config.dir)?;
-            let path = match source {
-                RestoreSource::FrozenCopy => FROZEN_DATA.as_bytes().to_vec(),
+            let own = housekeeping::ensure(&*root)?;
+            let from = match source {
+                RestoreSource::FrozenCopy => folder::open_data(&*root),
                 RestoreSource::Staging => {
                     let whole_path = config.dir.as_os_str().as_bytes();
-                    [HOUSEKEEPING, b"/", STAGING.as_bytes(), whole_path].concat()
+                    own.open(&[STAGING.as_bytes(), whole_path].concat(), OpenFor::Entries)
                 }
             };
-            let from = root.open(&path, OpenFor::Entries).and_then(|it| it.status(top).map(|_| it));
+            let from = from.and_then(|it| it.status(top).map(|_| it));
             let missing = || format!("the restore point has no data for {}", config.dir.display());
             sources.push((u8::try_from(roots.len())?, from.with_context(missing)?));
             roots.push((root, ExcludedEntries::new(config)?));
@@ -205,13 +246,20 @@ impl BackedUpData<'_> {
 }
 
 /// Mounts the frozen copy over its directory, and returns the identity of what is shown there.
-fn show_frozen_copy(directory: &Path) -> io::Result<(u64, u64)> {
-    let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
-    let view = open_tree(CWD, directory.join(FROZEN_DATA), flags)?;
+fn show_frozen_copy(directory: &Path, root: &dyn FileHandle) -> io::Result<(u64, u64)> {
+    // Only an attached mount can be cloned, and `root` belongs to a detached one.
+    let attached = handle(fs::File::open(directory.join("."))?.into());
+    if attached.status(ITSELF)?.identity != root.status(ITSELF)?.identity {
+        return Err(io::Error::other("the directory was replaced"));
+    }
+    let flags = OpenTreeFlags::OPEN_TREE_CLONE
+        | OpenTreeFlags::OPEN_TREE_CLOEXEC
+        | OpenTreeFlags::AT_EMPTY_PATH;
+    let view = open_tree(descriptor(&*folder::open_data(&*attached)?), c"", flags)?;
     // The view is read-only before it is attached, so the daemon never takes it for a way to write.
     restrict(view.as_fd(), StatVfsMountFlags::RDONLY, MountPropagationFlags::PRIVATE)?;
-    let flags = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH | MoveMountFlags::MOVE_MOUNT_T_SYMLINKS;
-    move_mount(&view, c"", CWD, directory, flags)?;
+    let flags = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH | MoveMountFlags::MOVE_MOUNT_T_EMPTY_PATH;
+    move_mount(&view, c"", descriptor(&*attached), c"", flags)?;
     identity_of(directory)
 }
 

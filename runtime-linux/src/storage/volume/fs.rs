@@ -6,6 +6,7 @@
 use std::{
     any::Any,
     cell::RefCell,
+    fs::File,
     io,
     ops::Range,
     os::fd::{AsFd as _, BorrowedFd, OwnedFd},
@@ -14,6 +15,7 @@ use std::{
 };
 
 use havre_core::replication::record::{AllocateMode, FileTime, RenameMode};
+use havre_replication::files::housekeeping;
 use havre_replication::fs::{
     EntryOf, FileHandle, Handle, ITSELF, InodeKind, InodeStatus, NewEntry, OpenFor, Xattrs,
 };
@@ -26,7 +28,10 @@ pub use self::paths::open_root;
 pub use self::paths::{DIRECTORY, magic_path};
 pub(crate) use self::status::{device, device_number, timestamps};
 use super::unnamed;
-use crate::fuse::pieces::{EarlyWriting, write_at};
+use crate::{
+    fuse::pieces::{EarlyWriting, write_at},
+    storage::leases::open_unleased,
+};
 
 mod btrfs;
 mod content;
@@ -58,6 +63,19 @@ pub fn descriptor(handle: &dyn FileHandle) -> &Arc<OwnedFd> {
     &own.expect("a server has no other kind of handle").0
 }
 
+/// Returns a handle with its own descriptor of an open file or directory.
+pub fn duplicate(file: BorrowedFd<'_>) -> io::Result<Handle> {
+    file.try_clone_to_owned().map(handle)
+}
+
+/// Opens a regular file in the housekeeping folder `own`. A new file is private.
+pub(super) fn open_own_file(own: &dyn FileHandle, name: &[u8], flags: OFlags) -> io::Result<File> {
+    let flags = flags | OFlags::NOFOLLOW | OFlags::CLOEXEC | OFlags::NONBLOCK;
+    let file =
+        File::from(open_unleased(|| rustix::fs::openat(descriptor(own), name, flags, PRIVATE))?);
+    if file.metadata()?.is_file() { Ok(file) } else { Err(Errno::INVAL.into()) }
+}
+
 /// Makes everything on the file system of the directory `root` durable.
 ///
 /// On XFS, `syncfs` flushes the disk's cache only if it has to write the journal, and an overwrite
@@ -69,7 +87,9 @@ pub fn sync_file_system(root: BorrowedFd<'_>) -> Result<(), Errno> {
         return Ok(());
     }
     // The label exists almost always, and opening it needs no free space.
-    let label = paths::open_beneath(root, b".havre/label", OFlags::RDONLY | OFlags::NONBLOCK);
+    let own = duplicate(root).and_then(|root| housekeeping::open(&*root));
+    let label = own.and_then(|own| open_own_file(&*own, housekeeping::LABEL, OFlags::RDONLY));
+    let label = label.map(OwnedFd::from);
     let flags = OFlags::RDWR | OFlags::TMPFILE | OFlags::CLOEXEC;
     rustix::fs::fdatasync(label.or_else(|_| rustix::fs::openat(root, c".", flags, PRIVATE))?)
 }
@@ -280,6 +300,10 @@ impl FileHandle for LinuxHandle {
 
     fn sync_file_system(&self) -> io::Result<()> {
         Ok(sync_file_system(self.0.as_fd())?)
+    }
+
+    fn own_user(&self) -> u32 {
+        rustix::process::geteuid().as_raw()
     }
 
     fn total_bytes(&self) -> Option<u64> {

@@ -8,12 +8,12 @@
 //!
 //! Labels and notes are fixed-length lines. A helper thread overwrites them in place every few
 //! seconds, but only while data is being written. If a label cannot be created on a file system,
-//! the module runs without one.
+//! the module runs without one. A label that is removed while a data path runs is written again.
 
 use std::{
     fs::File,
     io,
-    os::{fd::OwnedFd, unix::fs::FileExt as _},
+    os::unix::fs::FileExt as _,
     path::{Path, PathBuf},
     sync::Arc,
     time::{Duration, Instant},
@@ -24,22 +24,22 @@ use havre_core::{
     replication::label::{CopyIdentity, LabelFileId},
     rng::Rng,
 };
-use havre_replication::files::{
-    exclusions::HOUSEKEEPING,
-    labels::{LINE_BYTES, LabelEdition, LabelFile, LabelNotes},
+use havre_replication::{
+    files::{
+        housekeeping::{self, LABEL},
+        labels::{LINE_BYTES, LabelEdition, LabelFile, LabelNotes},
+    },
+    fs::{FileHandle, Handle, is_absent},
 };
 use havre_runtime::volume::helper::HelperThread;
-use rustix::{
-    fs::{Mode, OFlags},
-    io::Errno,
-};
+use rustix::fs::OFlags;
 
 use super::{
-    fs::{DIRECTORY, open_root},
+    fs::{open_own_file, root_handle},
     offline_changes::KnownCopyState,
     settings::VolumeSettings,
 };
-use crate::storage::{leases::open_unleased, origin::FileOrigin};
+use crate::storage::origin::FileOrigin;
 use crate::{daemon::clock, process::waker::Waker};
 
 #[cfg(test)]
@@ -48,6 +48,8 @@ mod tests;
 const THREAD: &str = "havre-label";
 /// The interval between two editions while data is being written.
 const EDITION_PERIOD: Duration = Duration::from_secs(5);
+/// The shortest interval between two checks that the labels still exist.
+const CHECK_PERIOD: Duration = Duration::from_millis(500);
 
 /// The result of comparing a directory's label with its note.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -64,6 +66,13 @@ pub(super) enum DirectoryFinding {
     Unavailable(String),
 }
 
+#[derive(Clone)]
+struct OpenLabel {
+    /// The backing directory.
+    root: Handle,
+    file: Arc<File>,
+}
+
 /// The labels of one module's directories, and their notes.
 pub(super) struct CopyLabels {
     notes: LabelNotes,
@@ -71,7 +80,8 @@ pub(super) struct CopyLabels {
     read_error: Option<io::Error>,
     path: PathBuf,
     /// The label files, which stay open while a data path runs.
-    open: Vec<Arc<File>>,
+    open: Vec<OpenLabel>,
+    checked: Instant,
     written: Option<Instant>,
     due: Option<Instant>,
     helper: HelperThread<()>,
@@ -98,6 +108,7 @@ impl CopyLabels {
             read_error,
             path,
             open: Vec::new(),
+            checked: Instant::now(),
             written: None,
             due: None,
             helper,
@@ -126,18 +137,18 @@ impl CopyLabels {
     /// Compares a directory's label with its note. Call this before anything is mounted over the
     /// directory, and after [`settle`](Self::settle).
     pub(super) fn inspect(&self, dir: &Path) -> DirectoryFinding {
-        self.inspect_beneath(dir, open_root(dir).ok())
+        self.inspect_beneath(dir, root_handle(dir).ok())
     }
 
     /// Works like [`inspect`](Self::inspect), but reads the label in the backing directory `root`.
-    pub(super) fn inspect_beneath(&self, dir: &Path, root: Option<OwnedFd>) -> DirectoryFinding {
+    pub(super) fn inspect_beneath(&self, dir: &Path, root: Option<Handle>) -> DirectoryFinding {
         if let Some(error) = &self.read_error {
             // Refuse the directory. Without the note, a wrong copy could not be recognised.
             let path = self.path.display();
             return DirectoryFinding::Unavailable(format!("{path} cannot be read: {error}"));
         }
         let place = dir.display();
-        let label = root.and_then(|root| open_label(&root, OFlags::RDONLY).ok());
+        let label = root.and_then(|root| open_label(&*root, OFlags::RDONLY).ok());
         let found = label.map(|label| (content(&label), id_of(&label)));
         let file = found.as_ref().map(|(content, id)| LabelFile { content, id: *id });
         let what = match self.notes.judge(dir, file) {
@@ -188,26 +199,25 @@ impl CopyLabels {
         self.open.clear();
         self.notes.end();
         for ReplicatedConfig { dir, .. } in directories {
-            let label = open_root(dir).and_then(|root| make_label(&root));
-            self.add(dir, label, is_mounted(dir), is_new_copy);
+            self.add(dir, root_handle(dir), is_mounted(dir), is_new_copy);
         }
         self.write(false);
     }
 
     /// Opens the label of a directory whose mount has outlived the previous daemon, and writes a
     /// new edition. `root` is the backing directory, because the path leads into the mount.
-    pub(super) fn resume(&mut self, dir: &Path, root: &OwnedFd) {
-        self.add(dir, make_label(root), self.notes.was_mount_point(dir), false);
+    pub(super) fn resume(&mut self, dir: &Path, root: &Handle) {
+        self.add(dir, Ok(Arc::clone(root)), self.notes.was_mount_point(dir), false);
         self.write(false);
     }
 
-    fn add(&mut self, dir: &Path, label: io::Result<File>, is_mounted: bool, is_new_copy: bool) {
-        match label {
-            Ok(label) => {
+    fn add(&mut self, dir: &Path, root: io::Result<Handle>, is_mounted: bool, is_new_copy: bool) {
+        match root.and_then(|root| Ok((make_label(&*root)?, root))) {
+            Ok((label, root)) => {
                 let content = if is_new_copy { Vec::new() } else { content(&label) };
                 let file = LabelFile { content: &content, id: id_of(&label) };
                 self.notes.begin(dir, file, is_mounted, &mut self.rng);
-                self.open.push(Arc::new(label));
+                self.open.push(OpenLabel { root, file: Arc::new(label) });
             }
             // Run without a label. The file system may be full, or may not allow the file.
             Err(error) => tracing::warn!(
@@ -231,17 +241,40 @@ impl CopyLabels {
         self.due.map(|due| due.saturating_duration_since(Instant::now()))
     }
 
-    /// Writes a new edition if one is due.
+    /// Writes a new edition if one is due, or if a label was removed.
     pub(super) fn turn(&mut self) {
-        if self.due.is_some_and(|due| due <= Instant::now()) {
+        let now = Instant::now();
+        let is_replaced = now >= self.checked + CHECK_PERIOD && self.replace_removed();
+        if is_replaced || self.due.is_some_and(|due| due <= now) {
             self.write(false);
         }
+    }
+
+    /// Creates the labels that another process has removed from the backing directories, and returns
+    /// whether there were any. Another file in a label's place stays, because it reveals a restore.
+    fn replace_removed(&mut self) -> bool {
+        self.checked = Instant::now();
+        let mut is_replaced = false;
+        for (number, OpenLabel { root, file }) in self.open.iter_mut().enumerate() {
+            // If the disk is full, the next check tries again.
+            if is_missing(&**root)
+                && let Ok(label) = make_label(&**root)
+            {
+                tracing::warn!(
+                    "a label was removed or given to another user, and is written again"
+                );
+                self.notes.relabel(number, id_of(&label));
+                (*file, is_replaced) = (Arc::new(label), true);
+            }
+        }
+        is_replaced
     }
 
     /// Writes the last edition and closes the labels. Call this after the data path has stopped and
     /// all data is durable.
     pub(super) fn end(&mut self) {
         if !self.open.is_empty() {
+            self.replace_removed();
             self.write(true);
         }
         self.open.clear();
@@ -258,7 +291,7 @@ impl CopyLabels {
         let (open, path) = (self.open.clone(), self.path.clone());
         self.helper.run(move |_| {
             let labelled =
-                open.iter().zip(&labels).try_for_each(|(label, text)| overwrite(label, text));
+                open.iter().zip(&labels).try_for_each(|(label, text)| overwrite(&label.file, text));
             if let Err(error) = labelled.and_then(|()| write_notes(&path, &notes)) {
                 // The previous edition remains, and it is still valid.
                 tracing::warn!(%error, "cannot update the labels of the replicated directories");
@@ -297,34 +330,26 @@ fn write_notes(path: &Path, notes: &[u8]) -> io::Result<()> {
     havre_runtime::system::store::write_private(path, notes)
 }
 
-/// Opens the label of a directory, never through a symbolic link.
-fn open_label(root: &OwnedFd, flags: OFlags) -> io::Result<File> {
-    let folder = rustix::fs::openat(root, HOUSEKEEPING, DIRECTORY, Mode::empty())?;
-    let flags = flags | OFlags::NOFOLLOW | OFlags::CLOEXEC | OFlags::NONBLOCK;
-    let label = File::from(open_unleased(|| {
-        rustix::fs::openat(&folder, "label", flags, Mode::RUSR | Mode::WUSR)
-    })?);
-    if !label.metadata()?.is_file() {
-        return Err(Errno::INVAL.into());
-    }
-    Ok(label)
+/// Returns whether the backing directory `root` has no label.
+pub(super) fn is_missing(root: &dyn FileHandle) -> bool {
+    let label = housekeeping::open(root).and_then(|own| own.status(LABEL));
+    label.map_or_else(|error| is_absent(&error), |label| label.size == 0)
 }
 
-/// Opens the label like [`open_label`], but durably creates it if it is missing.
-fn make_label(root: &OwnedFd) -> io::Result<File> {
-    match open_label(root, OFlags::RDWR) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-        other => return other,
+fn open_label(root: &dyn FileHandle, flags: OFlags) -> io::Result<File> {
+    open_own_file(&*housekeeping::open(root)?, LABEL, flags)
+}
+
+/// Opens the label for writing, and durably creates it if it is missing.
+fn make_label(root: &dyn FileHandle) -> io::Result<File> {
+    let own = housekeeping::ensure(root)?;
+    let label = open_own_file(&*own, LABEL, OFlags::RDWR | OFlags::CREATE)?;
+    if label.metadata()?.len() == 0 {
+        label.write_all_at(&[b'\n'; LINE_BYTES], 0)?;
+        label.sync_all()?;
+        own.sync()?;
+        root.sync()?;
     }
-    match rustix::fs::mkdirat(root, HOUSEKEEPING, Mode::RWXU) {
-        Err(error) if error != Errno::EXIST => return Err(error.into()),
-        _ => {}
-    }
-    let label = open_label(root, OFlags::RDWR | OFlags::CREATE)?;
-    label.write_all_at(&[b'\n'; LINE_BYTES], 0)?;
-    label.sync_all()?;
-    rustix::fs::fsync(rustix::fs::openat(root, HOUSEKEEPING, DIRECTORY, Mode::empty())?)?;
-    rustix::fs::fsync(root)?;
     Ok(label)
 }
 

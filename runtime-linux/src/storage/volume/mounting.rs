@@ -137,6 +137,14 @@ pub(super) fn check_resumable(
     })
 }
 
+/// Returns whether it is proved that the backing directory of a held mount is as the last daemon
+/// left it.
+pub(super) fn is_untouched(settings: &VolumeSettings, directory: &Path) -> bool {
+    let held = connect(settings).and_then(|store| store.fetch(directory).ok()?);
+    held.is_some_and(|held| held.abandoned_ns.is_some())
+        && check_resumable(settings, directory).is_ok()
+}
+
 /// Aborts a mount on behalf of an unresponsive daemon, so that requests from applications fail.
 /// Returns whether the daemon had a mount over `directory`. If so, the caller must also call
 /// [`let_go`], but may do that later.

@@ -4,25 +4,24 @@
 use std::{
     fs::File,
     io,
-    os::fd::OwnedFd,
+    os::fd::{AsFd as _, OwnedFd},
     path::PathBuf,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
 use havre_core::effect::Outcome;
-use havre_replication::{files::exclusions::HOUSEKEEPING, fs::FileHandle};
+use havre_replication::{files::housekeeping, fs::FileHandle};
 use havre_runtime::{
     system::storage::{DiskProbe, PROBE_FILE, worst_of},
     volume::room::usable_bytes,
 };
-use rustix::fs::{Mode, OFlags};
+use rustix::fs::OFlags;
 
 use super::{
-    fs::{DIRECTORY, open_root},
+    fs::{duplicate, open_own_file, open_root},
     mounting,
     settings::VolumeSettings,
 };
-use crate::storage::leases::open_unleased;
 
 /// How a probe reaches the directories.
 #[derive(Debug, Default)]
@@ -114,14 +113,6 @@ impl ProbedDirectories {
 /// been used, which lacks the folder. That failure is harmless, because an unused directory has no
 /// data to lose.
 fn open_probe(root: &OwnedFd) -> io::Result<File> {
-    let folder = rustix::fs::openat(root, HOUSEKEEPING, DIRECTORY, Mode::empty())?;
-    let flags =
-        OFlags::WRONLY | OFlags::CREATE | OFlags::NOFOLLOW | OFlags::CLOEXEC | OFlags::NONBLOCK;
-    let file = File::from(open_unleased(|| {
-        rustix::fs::openat(&folder, PROBE_FILE, flags, Mode::RUSR | Mode::WUSR)
-    })?);
-    if !file.metadata()?.is_file() {
-        return Err(io::ErrorKind::InvalidInput.into());
-    }
-    Ok(file)
+    let own = housekeeping::open(&*duplicate(root.as_fd())?)?;
+    open_own_file(&*own, PROBE_FILE.as_bytes(), OFlags::WRONLY | OFlags::CREATE)
 }

@@ -18,11 +18,13 @@ use havre_core::{
 use havre_replication::files::{
     directories::ReplicatedDirectories,
     exclusions::HOUSEKEEPING,
+    housekeeping,
     quarantine::{DIVERGED, ReplicatedFiles},
     resync::tree_size,
 };
+use havre_replication::fs::{FileHandle, InodeKind, OpenFor};
 
-use super::settings::VolumeSettings;
+use super::{fs::root_handle, settings::VolumeSettings};
 
 /// The name of a list in the volume's state directory. The listed files are known to hold only
 /// replicated data, so a resync need not quarantine them.
@@ -38,28 +40,33 @@ const COUNTED_MAX: u64 = 1_000_000;
 pub(super) fn quarantined_folders(settings: &VolumeSettings) -> Vec<QuarantinedFiles> {
     let mut kept = Vec::new();
     for config in &settings.rfs.directories {
-        let [housekeeping, diverged] = [HOUSEKEEPING, DIVERGED].map(OsStr::from_bytes);
-        let generations = config.dir.join(housekeeping).join(diverged);
         // Ignore errors. A missing folder means that nothing was quarantined, and an unreadable
         // folder was not created by Havre.
-        for entry in fs::read_dir(generations).into_iter().flatten().flatten() {
-            let entries = count(&entry.path());
-            kept.push(QuarantinedFiles { place: entry.path().display().to_string(), entries });
+        let own = root_handle(&config.dir).and_then(|root| housekeeping::open(&*root));
+        let Ok(generations) = own.and_then(|own| own.open(DIVERGED, OpenFor::Entries)) else {
+            continue;
+        };
+        for (name, _) in generations.entries().unwrap_or_default() {
+            let mut place = config.dir.clone();
+            place.extend([HOUSEKEEPING, DIVERGED, &name].map(OsStr::from_bytes));
+            let (place, entries) = (place.display().to_string(), count(&*generations, name));
+            kept.push(QuarantinedFiles { place, entries });
         }
     }
     kept.sort();
     kept
 }
 
-fn count(directory: &Path) -> u64 {
-    let mut due = vec![directory.to_owned()];
+fn count(generations: &dyn FileHandle, folder: Vec<u8>) -> u64 {
+    let mut due = vec![folder];
     let mut entries = 0;
     while let Some(next) = due.pop()
         && entries < COUNTED_MAX
     {
-        for entry in fs::read_dir(next).into_iter().flatten().flatten() {
-            match entry.file_type() {
-                Ok(kind) if kind.is_dir() => due.push(entry.path()),
+        let listed = generations.open(&next, OpenFor::Entries).and_then(|it| it.entries());
+        for (name, kind) in listed.unwrap_or_default() {
+            match kind {
+                InodeKind::Directory => due.push([&next[..], &name].join(&b'/')),
                 _ => entries += 1,
             }
         }

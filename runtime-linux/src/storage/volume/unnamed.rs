@@ -1,23 +1,34 @@
 //! Keeps unnamed files alive when no descriptor can be spared for them. Each such file gets a
-//! hidden hard link below [`HOUSEKEEPING`] in its replicated directory.
+//! hidden hard link in the [`housekeeping`] folder of its replicated directory.
 //!
 //! A data path calls [`clear`] when it starts. Any links that remain from a machine crash are no
 //! longer in use.
 
-use std::os::fd::{BorrowedFd, OwnedFd};
+use std::{
+    io,
+    os::fd::{BorrowedFd, OwnedFd},
+};
 
-use havre_replication::files::exclusions::HOUSEKEEPING;
+use havre_replication::{files::housekeeping, fs::Handle};
 use rustix::{
-    fs::{AtFlags, Dir, Mode, OFlags},
+    fs::{AtFlags, Mode, OFlags},
     io::Errno,
 };
 
-use super::fs::DIRECTORY;
+use super::fs::{descriptor, duplicate};
 
 const FOLDER: &[u8] = b"unnamed";
 
-fn path(number: u64) -> Vec<u8> {
-    [HOUSEKEEPING, FOLDER, format!("{number:x}").as_bytes()].join(&b'/')
+fn name_of(number: u64) -> String {
+    format!("{number:x}")
+}
+
+fn open_folder(root: BorrowedFd<'_>) -> io::Result<Handle> {
+    housekeeping::open_private(&*housekeeping::open(&*duplicate(root)?)?, FOLDER)
+}
+
+fn errno(error: io::Error) -> Errno {
+    Errno::from_io_error(&error).unwrap_or(Errno::NOENT)
 }
 
 /// Gives a hidden name to an open file that was created with `O_TMPFILE`.
@@ -25,8 +36,7 @@ fn path(number: u64) -> Vec<u8> {
 /// Returns `ENOENT` if the file has had a name before, because such a file can never be linked
 /// again.
 pub fn keep(root: BorrowedFd<'_>, file: BorrowedFd<'_>, number: u64) -> Result<(), Errno> {
-    let link = |place: &[u8]| rustix::fs::linkat(file, "", root, place, AtFlags::EMPTY_PATH);
-    put(root, number, link)
+    link(root, file, b"", number)
 }
 
 /// Gives a hidden name to the file `name` in `directory`. Call this just before the file is
@@ -37,52 +47,35 @@ pub fn link(
     name: &[u8],
     number: u64,
 ) -> Result<(), Errno> {
-    let link = |place: &[u8]| rustix::fs::linkat(directory, name, root, place, AtFlags::empty());
-    put(root, number, link)
-}
-
-/// Creates the hidden link by calling `link`. Creates the folder if it is missing.
-fn put(
-    root: BorrowedFd<'_>,
-    number: u64,
-    link: impl Fn(&[u8]) -> Result<(), Errno>,
-) -> Result<(), Errno> {
-    let place = path(number);
-    let mut done = link(&place);
-    if done == Err(Errno::NOENT) {
-        for part in [HOUSEKEEPING.to_vec(), [HOUSEKEEPING, FOLDER].join(&b'/')] {
-            match rustix::fs::mkdirat(root, part, Mode::RWXU) {
-                Ok(()) | Err(Errno::EXIST) => {}
-                Err(error) => return Err(error),
-            }
+    let create =
+        |_| housekeeping::ensure_private(&*housekeeping::ensure(&*duplicate(root)?)?, FOLDER);
+    let folder = open_folder(root).or_else(create).map_err(errno)?;
+    let (folder, hidden) = (descriptor(&*folder), name_of(number));
+    let link = || rustix::fs::linkat(directory, name, folder, &hidden, AtFlags::EMPTY_PATH);
+    match link() {
+        Err(Errno::EXIST) => {
+            rustix::fs::unlinkat(folder, &hidden, AtFlags::empty()).and_then(|()| link())
         }
-        done = link(&place);
+        done => done,
     }
-    if done == Err(Errno::EXIST) {
-        remove(root, number);
-        done = link(&place);
-    }
-    done
 }
 
 pub fn open(root: BorrowedFd<'_>, number: u64) -> Result<OwnedFd, Errno> {
     let flags = OFlags::RDWR | OFlags::NOFOLLOW | OFlags::CLOEXEC | OFlags::NOATIME;
-    rustix::fs::openat(root, path(number), flags, Mode::empty())
+    let folder = open_folder(root).map_err(errno)?;
+    rustix::fs::openat(descriptor(&*folder), name_of(number), flags, Mode::empty())
 }
 
 /// Removes the hidden name `number`, if it exists.
 pub fn remove(root: BorrowedFd<'_>, number: u64) {
     // If this fails, the next start removes the file.
-    let _ = rustix::fs::unlinkat(root, path(number), AtFlags::empty());
+    let _ = open_folder(root).and_then(|folder| folder.unlink(name_of(number).as_bytes()));
 }
 
 pub fn numbers(root: BorrowedFd<'_>) -> Vec<u64> {
-    let place = [HOUSEKEEPING, FOLDER].join(&b'/');
-    let folder = rustix::fs::openat(root, place, DIRECTORY, Mode::empty()).and_then(Dir::new);
-    let entries = folder.into_iter().flatten().flatten();
-    entries
-        .filter_map(|entry| u64::from_str_radix(entry.file_name().to_str().ok()?, 16).ok())
-        .collect()
+    let entries = open_folder(root).and_then(|folder| folder.entries()).unwrap_or_default();
+    let number = |name: &[u8]| u64::from_str_radix(str::from_utf8(name).ok()?, 16).ok();
+    entries.iter().filter_map(|(name, _)| number(name)).collect()
 }
 
 pub fn clear(root: BorrowedFd<'_>) {

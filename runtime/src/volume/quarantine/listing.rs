@@ -47,13 +47,33 @@ impl QuarantineRecords {
     pub fn report(&self) -> QuarantineReport {
         let folders = self.folders().into_iter().filter(|folder| folder.entries > 0);
         let folders = folders.map(|folder| QuarantineFolder {
-            files: files_below(Path::new(&folder.place)),
+            files: files_of(Path::new(&folder.place)).unwrap_or_default(),
             is_acknowledged: folder.acknowledged >= folder.entries,
             entries: folder.entries,
             place: folder.place,
         });
         QuarantineReport { folders: folders.collect(), question: self.open_question() }
     }
+}
+
+/// Lists a quarantine folder. A folder in a replicated directory is reached through a descriptor of
+/// the housekeeping folder, and only if no other user can have put links into that folder.
+fn files_of(place: &Path) -> Option<Vec<QuarantinedFile>> {
+    #[cfg(target_os = "linux")]
+    if let Some(own) = place.ancestors().nth(2).filter(|it| it.ends_with(".havre")) {
+        use std::os::fd::AsRawFd as _;
+
+        use rustix::fs::{Mode, OFlags};
+        let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        let folder = rustix::fs::open(own, flags, Mode::empty()).ok()?;
+        let about = rustix::fs::fstat(&folder).ok()?;
+        let top = Path::new("/proc/self/fd").join(folder.as_raw_fd().to_string());
+        let top = top.join(place.strip_prefix(own).ok()?);
+        let is_private =
+            about.st_uid == rustix::process::geteuid().as_raw() && about.st_mode & 0o077 == 0;
+        return (is_private && !top.is_symlink()).then(|| files_below(&top));
+    }
+    Some(files_below(place))
 }
 
 fn files_below(top: &Path) -> Vec<QuarantinedFile> {

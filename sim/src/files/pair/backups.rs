@@ -18,7 +18,7 @@ use havre_replication::{
     files::{directories::ReplicatedDirectories, exclusions::ExcludedEntries},
     frozen::{
         FrozenScope,
-        folder::{FROZEN_DATA, FrozenCopy, token_of},
+        folder::{FrozenCopy, open_data, token_of},
         refresh::{CopyRefresh, HOLD_MAX, LiveData, RefreshStep},
         restore::{RestoreMark, restore},
     },
@@ -92,7 +92,7 @@ fn after_power_cut(node: &FileNode, rng: &mut Rng) -> FileNode {
 }
 
 fn frozen_data(node: &FileNode) -> Handle {
-    node.fs.root().open(FROZEN_DATA.as_bytes(), OpenFor::Entries).expect("it is complete")
+    open_data(&*node.fs.root()).expect("it is complete")
 }
 
 fn frozen_tree(node: &FileNode) -> ComparedTree {

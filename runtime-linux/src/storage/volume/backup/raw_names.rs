@@ -2,16 +2,12 @@
 //! extended attribute as JSON text, and so replaces every byte that is not valid UTF-8. Havre
 //! stores the true bytes beside the point, and puts them back after unpacking.
 
-use std::{
-    io,
-    os::unix::ffi::OsStrExt as _,
-    path::{Path, PathBuf},
-};
+use std::{io, os::unix::ffi::OsStrExt as _, path::PathBuf};
 
 use havre_core::replication::record::Location;
 use havre_replication::{
     files::exclusions::HOUSEKEEPING,
-    fs::{InodeKind, NewEntry, OpenFor, Xattrs, found, set_xattrs},
+    fs::{FileHandle, InodeKind, NewEntry, OpenFor, Xattrs, found, set_xattrs},
 };
 use serde::{Deserialize, Serialize};
 
@@ -49,9 +45,8 @@ pub fn find(directories: &[PathBuf]) -> io::Result<Vec<RawEntry>> {
     Ok(entries)
 }
 
-/// Repairs those entries that were unpacked below `top`.
-pub fn repair(top: &Path, entries: &[RawEntry]) -> io::Result<()> {
-    let root = root_handle(top)?;
+/// Repairs those entries that were unpacked below `root`.
+pub fn repair(root: &dyn FileHandle, entries: &[RawEntry]) -> io::Result<()> {
     for RawEntry { path, target, xattrs } in entries {
         let place = Location::new(0, &path[..]);
         place.check().map_err(io::Error::other)?;

@@ -10,6 +10,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use havre_replication::files::housekeeping;
 use rustix::{
     fs::{CWD, Mode, OFlags, ResolveFlags},
     io::Errno,
@@ -20,6 +21,8 @@ use crate::storage::leases::open_unleased;
 
 /// The longest path that one system call accepts, in bytes (`PATH_MAX` without the final NUL).
 const CALL_BYTES_MAX: usize = 4095;
+/// The maximum number of symbolic links to follow. The kernel has the same limit.
+const LINKS_MAX: usize = 40;
 
 /// The flags with which every directory is opened.
 pub const DIRECTORY: OFlags =
@@ -49,16 +52,51 @@ pub(super) fn open_beneath(
 ///
 /// The descriptor belongs to a detached clone of the mount. Operations through the descriptor
 /// therefore cause no events for a process that watches the visible mount.
+///
+/// Fails if a user's symbolic link leads to a directory of another user that Havre has never used.
+/// The application's user could otherwise direct a resync or a restore to any directory.
 pub fn open_root(path: &Path) -> io::Result<OwnedFd> {
-    let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
-    match open_tree(CWD, path, flags) {
-        Ok(own) => Ok(rustix::fs::openat(own, c".", DIRECTORY, Mode::empty())?),
-        // Cloning a mount needs root, and not every kernel supports it.
-        Err(_) => {
-            let flags = DIRECTORY.difference(OFlags::NOFOLLOW);
-            Ok(rustix::fs::openat(CWD, path, flags, Mode::empty())?)
+    let mut link_owners = Vec::new();
+    let place = follow(CWD, path, &mut link_owners)?;
+    let flags = OpenTreeFlags::OPEN_TREE_CLONE
+        | OpenTreeFlags::OPEN_TREE_CLOEXEC
+        | OpenTreeFlags::AT_EMPTY_PATH;
+    // Cloning a mount needs root, and not every kernel supports it.
+    let place = open_tree(&place, c"", flags).unwrap_or(place);
+    let root = rustix::fs::openat(place, c".", DIRECTORY, Mode::empty())?;
+    for user in link_owners.into_iter().filter(|user| *user != 0) {
+        if rustix::fs::fstat(&root)?.st_uid != user
+            && housekeeping::open(&*super::duplicate(root.as_fd())?).is_err()
+        {
+            let text = format!(
+                "a symbolic link of user {user} leads to a directory of another user: remove the \
+                 link, or confirm it with `chown -h root`"
+            );
+            return Err(io::Error::new(io::ErrorKind::PermissionDenied, text));
         }
     }
+    Ok(root)
+}
+
+/// Resolves the path of a directory, and notes the owner of each symbolic link on the way.
+fn follow(from: BorrowedFd<'_>, path: &Path, link_owners: &mut Vec<u32>) -> Result<OwnedFd, Errno> {
+    let flags = OFlags::PATH | OFlags::CLOEXEC | OFlags::NOFOLLOW;
+    let mut reached: Option<OwnedFd> = None;
+    for name in path {
+        let parent = reached.as_ref().map_or(from, |it| it.as_fd());
+        let open = |flags| rustix::fs::openat(parent, name, flags, Mode::empty());
+        reached = Some(match open(flags | OFlags::DIRECTORY) {
+            Err(Errno::NOTDIR) if link_owners.len() == LINKS_MAX => return Err(Errno::LOOP),
+            Err(Errno::NOTDIR) => {
+                let link = open(flags)?;
+                let to = rustix::fs::readlinkat(&link, c"", []).map_err(|_| Errno::NOTDIR)?;
+                link_owners.push(rustix::fs::fstat(&link)?.st_uid);
+                follow(parent, Path::new(OsStr::from_bytes(to.as_bytes())), link_owners)?
+            }
+            opened => opened?,
+        });
+    }
+    reached.ok_or(Errno::NOENT)
 }
 
 /// Returns a `/proc/self/fd` path to `name` in `dir`, for system calls that take no descriptor.

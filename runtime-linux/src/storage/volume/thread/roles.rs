@@ -1,20 +1,25 @@
 //! Checks the replicated directories, and starts and stops the data path's roles (source or
 //! target).
 
+use std::path::Path;
+
 use havre_core::{
     config::module::ReplicatedConfig,
     effect::{Outcome, VolumeEvent},
     generation::Generation,
     replication::intent::DirtyRegionId,
 };
-use havre_replication::{files::dirty_set::DirtySet, frozen::restore::RestoreMark};
+use havre_replication::{
+    files::{dirty_set::DirtySet, housekeeping},
+    frozen::restore::RestoreMark,
+};
 use havre_runtime::volume::frozen::restoring;
 
 use super::{DataPathRole, VolumeThread};
 use crate::storage::volume::{
     error::VolumeError,
-    fs::{descriptor, root_handle},
-    label::DirectoryFinding,
+    fs::{handle, root_handle},
+    label::{self, DirectoryFinding},
     mounting,
     offline_changes::KnownCopyState,
     readonly,
@@ -98,7 +103,7 @@ impl VolumeThread {
         self.table = Some(table);
         // Do not read through a mount that is waiting to be resumed, because this thread would
         // deadlock.
-        let held = |dir: &std::path::Path| mounting::is_held(&self.settings, dir);
+        let held = |dir: &Path| mounting::is_held(&self.settings, dir);
         let is_held = self.settings.rfs.directories.iter().any(|config| held(&config.dir));
         if !is_held {
             self.probed.uncovered();
@@ -135,9 +140,7 @@ impl VolumeThread {
         for ReplicatedConfig { dir, .. } in &self.settings.rfs.directories {
             // The backing directory can be restored even while an earlier daemon's mount covers it.
             let finding = match mounting::is_held(&self.settings, dir) {
-                true => {
-                    self.labels.inspect_beneath(dir, mounting::beneath_held(&self.settings, dir))
-                }
+                true => self.inspect_held(dir)?,
                 false => self.labels.inspect(dir),
             };
             match finding {
@@ -147,6 +150,19 @@ impl VolumeThread {
             }
         }
         Ok((!foreign.is_empty()).then(|| foreign.join("; ")))
+    }
+
+    fn inspect_held(&self, dir: &Path) -> Result<DirectoryFinding, VolumeError> {
+        let root = mounting::beneath_held(&self.settings, dir).map(handle);
+        // Release 0.3.0 let the application remove the label through the mount. If nothing has
+        // changed since that daemon served the mount, the copy is still the same.
+        if let Some(root) = root.as_deref().filter(|root| label::is_missing(*root))
+            && mounting::is_untouched(&self.settings, dir)
+        {
+            housekeeping::recover(root).map_err(|error| VolumeError::at(dir, error))?;
+            return Ok(DirectoryFinding::Known);
+        }
+        Ok(self.labels.inspect_beneath(dir, root))
     }
 
     /// Closes the mounts that an earlier daemon left. Call this if they will not be resumed. The
@@ -172,7 +188,9 @@ impl VolumeThread {
             readonly::uncover(&config.dir);
             usable::check(&self.settings, config)
         });
+        let mut held_mounts = self.settings.rfs.directories.iter().filter(|it| !bare.contains(it));
         let looked = looked.and_then(|()| {
+            held_mounts.try_for_each(|it| mounting::check_resumable(&self.settings, &it.dir))?;
             let mut marks = self.restore_marks()?.into_iter();
             let mixture = marks.find(|(mark, _)| *mark == RestoreMark::Unfinished);
             mixture.map_or(Ok(()), |(_, text)| Err(VolumeError::Label(text)))
@@ -181,11 +199,6 @@ impl VolumeThread {
             Ok(Some(text)) if !generation.is_forced() => Err(VolumeError::Label(text)),
             other => other,
         };
-        let mut held_mounts = self.settings.rfs.directories.iter().filter(|it| !bare.contains(it));
-        let foreign = foreign.and_then(|foreign| {
-            held_mounts.try_for_each(|it| mounting::check_resumable(&self.settings, &it.dir))?;
-            Ok(foreign)
-        });
         let foreign = match foreign {
             Ok(foreign) => foreign.is_some(),
             Err(error) => return self.set_role(Err((table, error))),
@@ -196,9 +209,10 @@ impl VolumeThread {
         duty::before_serving(&self.settings, &mut table);
         let made = SourceDataPath::start(&self.settings, table, generation, &self.waker);
         if let Ok(source) = &made {
-            let all = self.settings.rfs.directories.iter().zip(source.files.places.roots());
+            let all = self.settings.rfs.directories.iter().zip(0..=u8::MAX);
             for (config, root) in all.filter(|(config, _)| !bare.contains(config)) {
-                self.labels.resume(&config.dir, descriptor(root));
+                let root = source.files.places.root(root).expect("each directory is mounted");
+                self.labels.resume(&config.dir, root);
             }
         }
         self.set_role(made.map(|mut source| {
