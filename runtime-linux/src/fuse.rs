@@ -44,6 +44,7 @@ mod notices;
 mod options;
 mod order;
 mod outdated;
+mod own_files;
 mod own_process;
 mod perform;
 pub(crate) mod pieces;

@@ -86,6 +86,7 @@ impl ServedFiles {
         buffer: RequestBuffer,
     ) -> Result<Operation, (Errno, RequestBuffer)> {
         match self.draft(&header, &buffer) {
+            Ok(draft) if self.tree.is_forbidden(&draft.action) => Err((Errno::PERM, buffer)),
             Ok(draft) => self.operation(draft, Some(&header), buffer),
             Err(error) => Err((error, buffer)),
         }

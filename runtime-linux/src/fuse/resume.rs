@@ -15,6 +15,7 @@ use super::{
     abi::{ROOT, RequestHeader, op},
     arena::InodeTable,
     device::{self, FuseDevice, Received},
+    notices::Notice,
     tree::InodeTree,
 };
 
@@ -77,6 +78,8 @@ impl FuseSession {
         session.files.warnings.extend(device::lacks_syncfs(directory));
         session.take_interrupts();
         session.files.device.request_resend()?;
+        // The kernel may have cached a listing of release 0.3.0, which shows the housekeeping folder.
+        session.files.notices.send(Notice::Outdated { node: ROOT });
         Ok(session)
     }
 

@@ -2,8 +2,6 @@
 
 use std::mem::MaybeUninit;
 
-use havre_replication::{files::exclusions::HOUSEKEEPING, frozen::folder::FROZEN};
-use havre_runtime::system::storage::PROBE_FILE;
 use rustix::{
     fs::{OFlags, RawDir, SeekFrom, Statx},
     io::Errno,
@@ -111,7 +109,7 @@ impl ServedFiles {
             self.put_entry(node, about);
             return Ok(());
         }
-        if name == FROZEN && self.is_housekeeping(parent) {
+        if self.tree.is_concealed(parent, name) {
             return Err(Errno::ACCESS);
         }
         match self.tree.stat_child(parent, name) {
@@ -157,10 +155,6 @@ impl ServedFiles {
         }
     }
 
-    fn is_housekeeping(&self, node: u64) -> bool {
-        self.tree.location(node).is_some_and(|place| *place.path == *HOUSEKEEPING)
-    }
-
     fn read_link(&mut self, node: u64) -> Result<(), Errno> {
         let handle = self.tree.handle(node)?;
         let target = rustix::fs::readlinkat(&*handle, "", Vec::new())?;
@@ -202,10 +196,7 @@ impl ServedFiles {
         while let Some(entry) = entries.next() {
             let entry = entry?;
             let name = entry.file_name().to_bytes();
-            // Hide the disk probe file. It changes every few seconds, and backup programs report an
-            // error for a file that changes while they read it. Also hide the frozen copy, so that
-            // no program can change it.
-            if (name == PROBE_FILE.as_bytes() || name == FROZEN) && self.is_housekeeping(node) {
+            if self.tree.is_unlisted(node, name) {
                 continue;
             }
             let fixed = DIRENT_BYTES + if plus { ENTRY_BYTES } else { 0 };

@@ -501,12 +501,13 @@ impl InodeTree {
 
     /// Returns the parent directory of a node. If the node has several names, one is chosen.
     pub(super) fn parent(&self, number: u64) -> Result<u64, Errno> {
-        let node = self.nodes.get(&number).ok_or(Errno::STALE)?;
-        if number == ROOT {
-            Ok(ROOT)
-        } else {
-            node.names.last().map(|name| name.parent).ok_or(Errno::STALE)
-        }
+        let parent = self.entry_of(number).map(|(parent, _)| parent);
+        parent.or((number == ROOT).then_some(ROOT)).ok_or(Errno::STALE)
+    }
+
+    /// Returns the parent and the name of a node. If the node has several names, one is chosen.
+    pub(super) fn entry_of(&self, number: u64) -> Option<(u64, &[u8])> {
+        self.nodes.get(&number)?.names.last().map(|known| (known.parent, &*known.name))
     }
 
     /// Returns the path of a directory entry.
