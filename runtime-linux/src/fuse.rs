@@ -39,6 +39,7 @@ pub mod intercept;
 mod keeper;
 mod kept_back;
 mod loop_device;
+mod mount_calls;
 mod names;
 mod notices;
 mod options;
@@ -366,6 +367,9 @@ impl FuseSession {
         if self.must_wait(&header, &buffer) {
             self.deferred.push_back(buffer);
             return;
+        }
+        if prepare::is_change(header.opcode) {
+            self.files.tree.may_be_written(header.node);
         }
         if self.files.tree.noted().len() >= NOTED_TIMES_MAX {
             self.settle_times(interceptor);

@@ -156,7 +156,7 @@ impl FuseDevice {
         body: &[u8],
     ) -> Result<(), Errno> {
         let code = error.map_or(0, |errno| -errno.raw_os_error());
-        self.send(code, unique, body)
+        send(self.fd(), code, unique, body)
     }
 
     /// Tells the kernel to stop sending INTERRUPT requests. They are useless, because Havre never
@@ -172,49 +172,56 @@ impl FuseDevice {
     /// write.
     pub(super) fn expire_attributes(&self, node: u64) -> Result<(), Errno> {
         // A negative offset keeps the cached content.
-        self.expire(node, u64::MAX, 0)
-    }
-
-    /// Invalidates a range of a file in the page cache. This call waits for pending requests on
-    /// that range, so another thread must serve them.
-    pub(super) fn expire_content(&self, node: u64, offset: u64, len: u64) -> Result<(), Errno> {
-        self.expire(node, offset, len)
-    }
-
-    /// Makes the kernel repeat its lookup of a name. If `stays` is set, the kernel keeps the entry
-    /// until that lookup. This call waits for pending requests on the directory, so another thread
-    /// must serve them.
-    pub(super) fn expire_name(&self, parent: u64, name: &[u8], stays: bool) -> Result<(), Errno> {
-        let mut body = Vec::with_capacity(17 + name.len());
-        body.put64(parent);
-        body.put32(name.len() as u32);
-        // `FUSE_EXPIRE_ONLY`.
-        body.put32(u32::from(stays));
-        body.extend(name.iter().chain(&[0]));
-        self.send(NOTIFY_INVAL_ENTRY, 0, &body)
-    }
-
-    fn expire(&self, node: u64, offset: u64, len: u64) -> Result<(), Errno> {
-        let mut body = Vec::with_capacity(24);
-        body.put64(node);
-        body.put64(offset);
-        body.put64(len);
-        self.send(NOTIFY_INVAL_INODE, 0, &body)
+        CacheExpiry::Content { node, offset: u64::MAX, len: 0 }.send(self.fd())
     }
 
     /// Asks the kernel to resend every request that has not been replied to.
     pub(super) fn request_resend(&self) -> Result<(), Errno> {
-        self.send(NOTIFY_RESEND, 0, &[])
+        send(self.fd(), NOTIFY_RESEND, 0, &[])
     }
+}
 
-    fn send(&self, code: i32, unique: u64, body: &[u8]) -> Result<(), Errno> {
-        let header = reply_header(code, unique, body.len())?;
-        loop {
-            match rustix::io::writev(&self.fd, &[IoSlice::new(&header), IoSlice::new(body)]) {
-                Ok(_) => return Ok(()),
-                Err(Errno::INTR) => {}
-                Err(error) => return Err(error),
+/// A notification that invalidates a cache. Sending it waits for pending requests on the range or
+/// the directory, so another thread must serve them.
+#[derive(Debug, serde::Serialize, serde::Deserialize)]
+pub(super) enum CacheExpiry {
+    /// Drops a range of a file from the page cache. A length of 0 means the whole file.
+    Content { node: u64, offset: u64, len: u64 },
+    /// Makes the kernel repeat its lookup of a name. If `stays` is set, the kernel keeps the entry
+    /// until that lookup.
+    Name { parent: u64, name: Box<[u8]>, stays: bool },
+}
+
+impl CacheExpiry {
+    pub(super) fn send(&self, device: BorrowedFd<'_>) -> Result<(), Errno> {
+        let mut body = Vec::with_capacity(24);
+        let code = match self {
+            Self::Content { node, offset, len } => {
+                body.put64(*node);
+                body.put64(*offset);
+                body.put64(*len);
+                NOTIFY_INVAL_INODE
             }
+            Self::Name { parent, name, stays } => {
+                body.put64(*parent);
+                body.put32(name.len() as u32);
+                // `FUSE_EXPIRE_ONLY`.
+                body.put32(u32::from(*stays));
+                body.extend(name.iter().chain(&[0]));
+                NOTIFY_INVAL_ENTRY
+            }
+        };
+        send(device, code, 0, &body)
+    }
+}
+
+fn send(device: BorrowedFd<'_>, code: i32, unique: u64, body: &[u8]) -> Result<(), Errno> {
+    let header = reply_header(code, unique, body.len())?;
+    loop {
+        match rustix::io::writev(device, &[IoSlice::new(&header), IoSlice::new(body)]) {
+            Ok(_) => return Ok(()),
+            Err(Errno::INTR) => {}
+            Err(error) => return Err(error),
         }
     }
 }

@@ -5,8 +5,7 @@
 //! Older kernels treat a page as written once they have copied it to a temporary buffer. Newer
 //! kernels do not wait for FUSE write-back at all. In contrast, `close` waits for write-back on
 //! every kernel, no matter which process wrote to the file. The collector therefore opens and
-//! closes every file that the kernel knows. It opens the files by node number (FUSE inode number).
-//! A file with no cached data takes only microseconds.
+//! closes every file that may have been written.
 //!
 //! An application that keeps writing must get an error, because its data would no longer be stored.
 //! If the kernel has no cached attributes for a file, it requests them before a write. The
@@ -18,26 +17,21 @@
 
 use std::{
     ffi::CString,
-    os::fd::{AsFd as _, AsRawFd as _, BorrowedFd, FromRawFd as _, OwnedFd},
     sync::{
         Arc, Weak,
         atomic::{AtomicU32, Ordering},
-        mpsc::sync_channel,
     },
     time::Duration,
 };
 
-use rustix::{
-    fs::{Mode, OFlags, SeekFrom},
-    io::Errno,
-};
+use rustix::io::Errno;
 
 use super::{
     FuseSession, ServedFiles,
     abi::{IN_HEADER_BYTES, RequestHeader, RequestReader, fattr, op},
     device::FuseDevice,
-    own_process,
-    tree::REGULAR,
+    mount_calls::{CachedFile, MountCall},
+    own_process::MountCaller,
 };
 
 /// The number of files that the collector has open at a time.
@@ -48,7 +42,7 @@ const PASSES_MAX: u32 = 8;
 /// The pause between two passes. It gives a newly accepted write time to finish.
 const PAUSE: Duration = Duration::from_millis(2);
 
-/// The state that the serving thread and the collector process share.
+/// The state that the serving thread and the collecting thread share.
 #[derive(Debug, Default)]
 pub(super) struct CollectionProgress {
     /// The collector's PID as it appears in requests, or 0 before the collector has started.
@@ -60,9 +54,8 @@ pub(super) struct CollectionProgress {
 /// The regular files that the kernel knows in a mount. The kernel may have cached data for them.
 #[derive(Debug)]
 pub(super) struct KnownFiles {
-    directory: CString,
-    /// The node number and generation of each file.
-    pub(super) numbers: Vec<(u64, u32)>,
+    pub(super) directory: CString,
+    pub(super) files: Vec<CachedFile>,
 }
 
 /// Makes the kernel write back its cached data for the files of one mount.
@@ -85,13 +78,11 @@ impl FuseSession {
         CacheCollector { device, files: self.known_files(), ending }
     }
 
-    pub(super) fn known_files(&self) -> KnownFiles {
-        let tree = &self.files.tree;
-        let regular = |(number, _): &(u64, u32)| tree.kind(*number) == Ok(REGULAR);
+    pub(super) fn known_files(&mut self) -> KnownFiles {
         let directory = self.directory.as_os_str().as_encoded_bytes();
         KnownFiles {
             directory: CString::new(directory).unwrap_or_default(),
-            numbers: tree.known().filter(regular).collect(),
+            files: self.files.tree.begin_flush(),
         }
     }
 }
@@ -102,68 +93,43 @@ impl CacheCollector {
     /// # Errors
     /// Fails if some data could not be written, or if the mount is gone.
     pub fn collect(&self) -> Result<(), Errno> {
-        // The collector process must not hold `/dev/fuse`, because the connection would then
-        // outlive a killed daemon. This thread therefore invalidates attributes on the collector's
-        // behalf.
-        let (ask, asked) = sync_channel::<&[(u64, u32)]>(1);
-        let (answer, answers) = sync_channel(1);
-        std::thread::scope(|threads| {
-            let collector = std::thread::Builder::new().spawn_scoped(threads, move || {
-                own_process::run(&[], || {
-                    self.collect_all(|files| {
-                        ask.send(files).ok().and_then(|()| answers.recv().ok()).ok_or(Errno::IO)?
-                    })
-                })
-            });
-            for files in asked {
-                let _ = answer.send(self.expire_attributes(files));
-            }
-            collector.map_err(|_| Errno::AGAIN)?.join().unwrap_or(Err(Errno::IO))
-        })
-    }
-
-    fn expire_attributes(&self, files: &[(u64, u32)]) -> Result<(), Errno> {
-        let device = self.device.upgrade().ok_or(Errno::NODEV)?;
-        let expire = |(number, _): &(u64, u32)| match device.expire_attributes(*number) {
-            // The kernel has forgotten the file.
-            Err(Errno::NOENT) => Ok(()),
-            other => other,
-        };
-        files.iter().map(expire).fold(Ok(()), Result::and)
-    }
-
-    fn collect_all<'a>(
-        &'a self,
-        expire: impl Fn(&'a [(u64, u32)]) -> Result<(), Errno>,
-    ) -> Result<(), Errno> {
-        let own = rustix::thread::gettid().as_raw_nonzero().get();
-        self.ending.collector.store(own.unsigned_abs(), Ordering::Release);
-        let mount = self.files.open_mount()?;
-        // After a failure, still write back the remaining files.
-        let mut failed = Ok(());
+        let mut caller = MountCaller::start(None);
+        self.ending.collector.store(caller.pid(), Ordering::Release);
+        caller.call(&MountCall::OpenMount(self.files.directory.clone()))?;
+        // Stop writes to the files that seem clean before checking them. After a failure, still
+        // write back the remaining files.
+        let all = &self.files.files;
+        let mut failed = self.expire_attributes(all.iter().filter(|file| file.clean_at.is_some()));
+        // A write that has just been accepted needs a moment to change its file's time.
+        std::thread::sleep(PAUSE);
+        let written = caller.call(&MountCall::SelectWritten(all.clone()))?;
         for _ in 0..PASSES_MAX {
             let before = self.ending.writes.load(Ordering::Acquire);
-            for batch in self.files.numbers.chunks(BATCH_FILES) {
-                let mut open = [const { None }; BATCH_FILES];
-                let flags = OFlags::RDONLY | OFlags::NONBLOCK;
-                for (place, file) in open.iter_mut().zip(batch) {
-                    let opened = KnownFiles::open(mount.as_fd(), *file, flags);
-                    failed = failed.and(opened.map(|file| *place = file));
-                }
+            for batch in written.chunks(BATCH_FILES) {
+                failed = failed.and(caller.call(&MountCall::OpenFiles(batch.to_vec())).map(drop));
                 // Opening may have refreshed the attributes, so invalidate them afterwards.
-                failed = failed.and(expire(batch));
-                for file in open.into_iter().flatten() {
-                    // Seeking to the end waits for any write that is in progress.
-                    let _ = rustix::fs::seek(&file, SeekFrom::End(0));
-                }
+                failed = failed.and(self.expire_attributes(batch.iter()));
+                caller.call(&MountCall::CloseFiles)?;
             }
             if self.ending.writes.load(Ordering::Acquire) == before {
                 break;
             }
             std::thread::sleep(PAUSE);
         }
-        // `syncfs` reports any write that has failed since the directory was opened.
-        rustix::fs::syncfs(&mount).and(failed)
+        caller.call(&MountCall::Sync).and(failed)
+    }
+
+    fn expire_attributes<'a>(
+        &self,
+        files: impl Iterator<Item = &'a CachedFile>,
+    ) -> Result<(), Errno> {
+        let device = self.device.upgrade().ok_or(Errno::NODEV)?;
+        let expire = |file: &CachedFile| match device.expire_attributes(file.number) {
+            // The kernel has forgotten the file.
+            Err(Errno::NOENT) => Ok(()),
+            other => other,
+        };
+        files.map(expire).fold(Ok(()), Result::and)
     }
 }
 
@@ -188,54 +154,6 @@ impl ServedFiles {
                 reader.u32().is_ok_and(|fields| fields & !TIMES != 0)
             }
             _ => header.pid != ending.collector.load(Ordering::Acquire),
-        }
-    }
-}
-
-impl KnownFiles {
-    /// Opens the root of the mount. Returns `ENODEV` if it has been unmounted.
-    pub(super) fn open_mount(&self) -> Result<OwnedFd, Errno> {
-        let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
-        let mount = rustix::fs::open(&*self.directory, flags, Mode::empty())?;
-        let is_mounted = rustix::fs::fstatfs(&mount)?.f_type == libc::FUSE_SUPER_MAGIC;
-        is_mounted.then_some(mount).ok_or(Errno::NODEV)
-    }
-
-    /// Opens a file by its node number and generation. Returns `None` if the file no longer exists.
-    pub(super) fn open(
-        mount: BorrowedFd<'_>,
-        (number, generation): (u64, u32),
-        flags: OFlags,
-    ) -> Result<Option<OwnedFd>, Errno> {
-        /// `struct file_handle` of a FUSE inode.
-        #[repr(C)]
-        struct Handle {
-            bytes: u32,
-            kind: i32,
-            number_high: u32,
-            number_low: u32,
-            generation: u32,
-        }
-        /// `FILEID_INO64_GEN`.
-        const KIND: i32 = 0x81;
-        let mut handle = Handle {
-            bytes: 12,
-            kind: KIND,
-            number_high: (number >> 32) as u32,
-            number_low: number as u32,
-            generation,
-        };
-        let (mount, flags) = (mount.as_raw_fd(), (flags | OFlags::CLOEXEC).bits().cast_signed());
-        // SAFETY: the handle has the layout that the kernel reads, is as long as its `bytes` field
-        // says, and outlives the call.
-        let file = unsafe { libc::open_by_handle_at(mount, (&raw mut handle).cast(), flags) };
-        if file >= 0 {
-            // SAFETY: the kernel has just created the descriptor, so nothing else owns it.
-            return Ok(Some(unsafe { OwnedFd::from_raw_fd(file) }));
-        }
-        match Errno::from_io_error(&std::io::Error::last_os_error()) {
-            Some(Errno::STALE) => Ok(None),
-            other => Err(other.unwrap_or(Errno::IO)),
         }
     }
 }

@@ -19,16 +19,26 @@ use std::{
         Arc,
         mpsc::{Receiver, Sender, channel},
     },
+    time::Duration,
 };
 
+use rustix::io::Errno;
+
 use super::{
-    ServedFiles, abi::ReplyEncoder as _, action::FileAction, device::FuseDevice, own_process,
+    ServedFiles,
+    abi::ReplyEncoder as _,
+    action::FileAction,
+    device::{CacheExpiry, FuseDevice},
+    mount_calls::MountCall,
+    own_process::MountCaller,
     tree::SharedDescriptor,
 };
 
 /// An unused, unlinked file of at least this many bytes is truncated, to free its space before the
 /// descriptor store closes the file.
 const FREED_BYTES_MIN: u64 = 1 << 20;
+/// The process that sends the notifications ends if none comes for this long.
+const IDLE_LIMIT: Duration = Duration::from_secs(2);
 
 /// A node and a range of its bytes.
 pub(super) type InodeRange = (u64, Range<u64>);
@@ -86,22 +96,31 @@ impl NoticeSender {
 }
 
 fn send_notices(device: &FuseDevice, notices: &Receiver<Notice>) {
+    while let Ok(first) = notices.recv() {
+        let more = std::iter::from_fn(|| notices.recv_timeout(IDLE_LIMIT).ok());
+        send_burst(device, std::iter::once(first).chain(more));
+    }
+}
+
+fn send_burst(device: &FuseDevice, notices: impl Iterator<Item = Notice>) {
+    let (mut caller, start) = (None, || MountCaller::start(Some(device)));
+    let mut expire = |expiry| {
+        let call = MountCall::Expire(expiry);
+        match caller.get_or_insert_with(start).call(&call) {
+            Err(Errno::PIPE) => caller.insert(start()).call(&call).map(drop),
+            result => result.map(drop),
+        }
+    };
     for notice in notices {
         let result = match &notice {
             Notice::AnswerWrite { stale: (node, bytes), .. }
             | Notice::Refused { stale: (node, bytes) } => {
-                own_process::run(&device.descriptors(), || {
-                    device.expire_content(*node, bytes.start, bytes.end - bytes.start)
-                })
+                let (offset, len) = (bytes.start, bytes.end - bytes.start);
+                expire(CacheExpiry::Content { node: *node, offset, len })
             }
-            // A length of 0 means the whole file.
-            Notice::Outdated { node } => {
-                own_process::run(&device.descriptors(), || device.expire_content(*node, 0, 0))
-            }
-            Notice::OutdatedName { parent, name, stays } => {
-                own_process::run(&device.descriptors(), || {
-                    device.expire_name(*parent, name, *stays)
-                })
+            &Notice::Outdated { node } => expire(CacheExpiry::Content { node, offset: 0, len: 0 }),
+            &Notice::OutdatedName { parent, ref name, stays } => {
+                expire(CacheExpiry::Name { parent, name: name.clone(), stays })
             }
             Notice::Grown { node } => device.expire_attributes(*node),
             Notice::Free { file } => rustix::fs::ftruncate(&**file, 0),

@@ -2,119 +2,154 @@
 //!
 //! Such a wait cannot be interrupted. Suppose that a thread of the daemon were waiting when the
 //! daemon is killed. No reply would ever come, so the daemon could never exit. It would keep its
-//! locks and ports, and no new daemon could start. A separate process holds none of these
-//! resources, and it exits when the next daemon resumes or aborts the mount.
+//! locks and ports, and no new daemon could start.
 //!
-//! As in posix_spawn(3), the process shares the daemon's memory while the calling thread is
-//! suspended. The process therefore starts quickly, and its job can be a closure.
+//! The process outlives the daemon until the next daemon resumes or aborts the mount, so it must
+//! hold nothing that the next daemon needs. It therefore executes the program anew. Sharing the
+//! daemon's memory would keep the mapped `io_uring` alive, and with it the lock of the direct writes.
+//!
+//! The calls arrive on standard input, which is a socket. For notifications, standard output is the
+//! FUSE connection, and standard error is its mount namespace.
 
 use std::{
-    ffi::{c_int, c_uint, c_void},
-    mem::MaybeUninit,
-    os::fd::{AsRawFd as _, BorrowedFd},
+    io::{self, BufReader, Write as _},
+    os::{
+        fd::{AsFd as _, BorrowedFd, OwnedFd},
+        unix::{net::UnixStream, process::CommandExt as _},
+    },
+    process::{Child, Command, Stdio},
 };
 
 use rustix::{io::Errno, process::Signal};
+use serde::{Serialize, de::DeserializeOwned};
 
-/// The size of the process's stack. This memory is taken from the calling thread's stack.
-const STACK_BYTES: usize = 256 << 10;
-/// The first descriptor after standard error.
-const FIRST_OWN: c_uint = 3;
+use super::{
+    device::FuseDevice,
+    mount_calls::{CachedFile, CallExecutor, MountCall},
+};
 
-/// Runs `job` in a separate process and waits for it. The job may use only the descriptors in
-/// `kept`, and any that it opens itself. The job must not log, because the log's descriptor may be
-/// closed.
-///
-/// # Errors
-/// Returns the job's error, or `EIO` if the process was killed.
-pub(super) fn run(
-    kept: &[BorrowedFd<'_>],
-    mut job: impl FnMut() -> Result<(), Errno>,
-) -> Result<(), Errno> {
-    extern "C" fn enter(body: *mut c_void) -> c_int {
-        // SAFETY: `run` passes a pointer to this type, and is suspended until the process ends.
-        unsafe { (*body.cast::<&mut dyn FnMut()>())() };
-        0
+/// The environment variable that turns the program into this process.
+const VARIABLE: &str = "HAVRE_MOUNT_CALLS";
+
+/// Runs before `main`, so that every program that can mount also provides the process.
+#[used]
+#[unsafe(link_section = ".init_array")]
+static ENTRY: extern "C" fn() = {
+    extern "C" fn enter() {
+        if std::env::var_os(VARIABLE).is_some() {
+            // Serving ends only when the daemon has closed the socket.
+            let _ = serve();
+            std::process::exit(0);
+        }
     }
-    #[repr(align(16))]
-    struct Stack(#[expect(dead_code, reason = "the process uses it")] [u8; STACK_BYTES]);
+    enter
+};
 
-    let mut kept: Vec<c_uint> = kept.iter().map(|fd| fd.as_raw_fd().unsigned_abs()).collect();
-    kept.sort_unstable();
-    let mut result = Err(Errno::IO);
-    let mut body: &mut dyn FnMut() = &mut || {
-        // This call fails only for an invalid signal.
-        let _ = rustix::process::set_parent_process_death_signal(Some(Signal::KILL));
-        block_signals();
-        close_all_but(&kept);
-        result = job();
-    };
-    let mut stack = MaybeUninit::<Stack>::uninit();
-    // Set no exit signal, so that no other thread can reap the process by accident.
-    let flags = libc::CLONE_VM | libc::CLONE_VFORK | libc::CLONE_FILES;
-    // SAFETY: this thread is suspended until the process has ended, so the process is the only user
-    // of `stack`, of `body` and of the thread's local variables. The stack grows downwards.
-    let process = unsafe {
-        libc::clone(enter, stack.as_mut_ptr().add(1).cast(), flags, (&raw mut body).cast())
-    };
-    if process < 0 {
-        // No process could be created. Run the job on this thread, because a process limit must not
-        // prevent write-back.
-        return job();
-    }
-    // SAFETY: no memory is involved.
-    while unsafe { libc::waitpid(process, std::ptr::null_mut(), libc::__WCLONE) } < 0
-        && std::io::Error::last_os_error().kind() == std::io::ErrorKind::Interrupted
-    {}
-    result
+/// Makes calls to a mount. It must stay on the thread that has created it.
+pub(super) enum MountCaller<'a> {
+    Process(Child, BufReader<UnixStream>),
+    /// No process could be created. A process limit must not prevent write-back.
+    Thread(CallExecutor, Option<BorrowedFd<'a>>),
 }
 
-/// Blocks all signals, because the daemon's handlers write to descriptors that this process lacks.
-fn block_signals() {
-    let mut all = MaybeUninit::uninit();
-    // SAFETY: the first call initialises the set that the second one reads.
-    unsafe {
-        libc::sigfillset(all.as_mut_ptr());
-        libc::sigprocmask(libc::SIG_BLOCK, all.as_ptr(), std::ptr::null_mut());
+impl<'a> MountCaller<'a> {
+    /// Starts the process. Pass the `device` only for notifications, because a blocked process keeps
+    /// the connection open.
+    pub(super) fn start(device: Option<&'a FuseDevice>) -> Self {
+        let spawn = || -> io::Result<Self> {
+            let (near, far) = UnixStream::pair()?;
+            let mut command = Command::new("/proc/self/exe");
+            command.arg0("havre-mount").env(VARIABLE, "1").process_group(0);
+            command.stdin(OwnedFd::from(far)).stdout(Stdio::null()).stderr(Stdio::null());
+            if let Some([connection, namespace]) = device.map(FuseDevice::descriptors) {
+                command.stdout(connection.try_clone_to_owned()?);
+                command.stderr(namespace.try_clone_to_owned()?);
+            }
+            let mut caller = Self::Process(command.spawn()?, BufReader::new(near));
+            drop(command);
+            caller.call(&MountCall::CloseFiles)?;
+            Ok(caller)
+        };
+        spawn().unwrap_or_else(|error| {
+            tracing::warn!(%error, "cannot start the process that calls a mount");
+            Self::Thread(CallExecutor::default(), device.map(FuseDevice::fd))
+        })
+    }
+
+    /// Returns the caller's ID as it appears in FUSE requests.
+    pub(super) fn pid(&self) -> u32 {
+        match self {
+            Self::Process(process, _) => process.id(),
+            Self::Thread(..) => rustix::thread::gettid().as_raw_nonzero().get().unsigned_abs(),
+        }
+    }
+
+    /// Makes a call and waits for it. Returns `EPIPE` if the process was killed.
+    pub(super) fn call(&mut self, call: &MountCall) -> Result<Vec<CachedFile>, Errno> {
+        match self {
+            Self::Thread(executor, device) => executor.execute(call, *device),
+            Self::Process(_, socket) => {
+                let reply = send(socket, call).and_then(|()| receive::<Result<_, i32>>(socket));
+                reply.map_err(|_| Errno::PIPE)?.map_err(Errno::from_raw_os_error)
+            }
+        }
     }
 }
 
-/// Gives this process a private descriptor table. Closes every descriptor above standard error,
-/// except those in `kept`. The list `kept` must be sorted.
-fn close_all_but(kept: &[c_uint]) {
-    let close = |first: c_uint, last: c_uint| {
-        // SAFETY: the flag makes the table private first, so the daemon's descriptors stay open.
-        unsafe { libc::syscall(libc::SYS_close_range, first, last, libc::CLOSE_RANGE_UNSHARE) };
-    };
-    // Close the highest range first. The first call copies the descriptor table, and the kernel
-    // skips the closed range if that range is at the end of the table.
-    let mut last = c_uint::MAX;
-    for fd in kept.iter().rev().filter(|fd| **fd >= FIRST_OWN) {
-        close(fd + 1, last);
-        last = fd - 1;
+impl Drop for MountCaller<'_> {
+    fn drop(&mut self) {
+        if let Self::Process(process, _) = self {
+            // The process may have ended already.
+            let _ = process.kill().and_then(|()| process.wait());
+        }
     }
-    close(FIRST_OWN, last);
+}
+
+fn serve() -> io::Result<()> {
+    rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
+    rustix::thread::set_name(c"havre-mount")?;
+    // A service manager may signal all processes, and the daemon's stop still needs this one.
+    // SAFETY: no handler is installed.
+    unsafe { libc::signal(libc::SIGTERM, libc::SIG_IGN) };
+    let mut socket = BufReader::new(io::stdin().as_fd().try_clone_to_owned()?.into());
+    let mut executor = CallExecutor::default();
+    loop {
+        let reply = executor.execute(&receive(&mut socket)?, Some(io::stdout().as_fd()));
+        send(&socket, &reply.map_err(Errno::raw_os_error))?;
+    }
+}
+
+fn send(socket: &BufReader<UnixStream>, value: &impl Serialize) -> io::Result<()> {
+    let bytes = bincode::serde::encode_to_vec(value, bincode::config::legacy());
+    socket.get_ref().write_all(&bytes.map_err(io::Error::other)?)
+}
+
+fn receive<T: DeserializeOwned>(socket: &mut BufReader<UnixStream>) -> io::Result<T> {
+    bincode::serde::decode_from_std_read(socket, bincode::config::legacy())
+        .map_err(io::Error::other)
 }
 
 #[cfg(test)]
 mod tests {
-    use std::{fs::File, os::fd::AsFd as _};
+    use std::fs;
+
+    use havre_harness::need;
 
     use super::*;
 
     #[test]
-    fn the_job_runs_in_another_process_with_only_the_kept_descriptors() {
-        let files = [(); 4].map(|()| File::open("/dev/null").expect("it is there"));
-        let is_open = |file: &File| rustix::io::fcntl_getfd(file).is_ok();
-        let mut seen = None;
-        let result = run(&[files[2].as_fd(), files[1].as_fd()], || {
-            seen = Some((rustix::process::getpid(), files.each_ref().map(is_open)));
-            Err(Errno::DOM)
-        });
-        assert_eq!(result, Err(Errno::DOM));
-        let (process, open) = seen.expect("the job ran");
-        assert_ne!(process, rustix::process::getpid());
-        assert_eq!(open, [false, true, true, false]);
-        assert!(files.iter().all(is_open));
+    fn the_process_holds_neither_the_descriptors_nor_the_mappings_of_the_daemon() {
+        let ring = io_uring::IoUring::new(1);
+        need::that(ring.is_ok(), "io_uring");
+        let holds_ring = |pid: u32| {
+            let descriptors = fs::read_dir(format!("/proc/{pid}/fd")).expect("it runs").flatten();
+            let mut targets = descriptors.filter_map(|entry| fs::read_link(entry.path()).ok());
+            let maps = fs::read_to_string(format!("/proc/{pid}/maps")).expect("it runs");
+            [targets.any(|it| it.ends_with("anon_inode:[io_uring]")), maps.contains("[io_uring]")]
+        };
+        let mut caller = MountCaller::start(None);
+        assert_eq!(caller.call(&MountCall::OpenMount(c"/proc".into())), Err(Errno::NODEV));
+        assert_eq!(holds_ring(std::process::id()), [true, true]);
+        assert_eq!(holds_ring(caller.pid()), [false, false]);
     }
 }

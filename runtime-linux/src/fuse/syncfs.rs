@@ -8,31 +8,19 @@
 //! Sources: Linux `fs/fuse/inode.c` (`fuse_sync_fs`), `fs/fuse/dir.c` (`fuse_do_setattr`),
 //! `fs/fs-writeback.c` (`sync_inodes_sb`); docs/adr/0021-fuseblk.md.
 
-use std::{
-    os::fd::{AsFd as _, BorrowedFd},
-    sync::{Arc, OnceLock, Weak},
-};
+use std::sync::{Arc, OnceLock, Weak};
 
-use havre_core::replication::record::FileTime;
-use rustix::{
-    fs::{AtFlags, OFlags, Timespec, Timestamps, UTIME_OMIT},
-    io::Errno,
-};
+use rustix::io::Errno;
 
 use super::{
     FuseSession, Interceptor,
     abi::{IN_HEADER_BYTES, RequestHeader, RequestReader, op},
     device::FuseDevice,
     kept_back::KnownFiles,
-    own_process, prepare,
+    mount_calls::{FLUSH_TIME, FLUSHED, MountCall},
+    own_process::MountCaller,
+    prepare,
 };
-
-/// The access time that a collection pretends to set on each file. Before the kernel sends a
-/// request to set a time, it writes back the file's cached data. The session refuses the request
-/// with [`FLUSHED`], so the file's time stays unchanged. The time is a constant so that a restarted
-/// daemon recognises the request too.
-const FLUSH_TIME: FileTime = FileTime { seconds: 0x4861, nanoseconds: 0x0076_7265 };
-const FLUSHED: Errno = Errno::CANCELED;
 
 /// The `syncfs` requests of one mount that have not yet been submitted as barriers.
 #[derive(Debug, Default)]
@@ -69,6 +57,7 @@ impl FuseSession {
         if let Some(ended) = self.syncs.collection.take_if(|it| it.result.get().is_some())
             && ended.result.get() == Some(&Ok(()))
         {
+            self.files.tree.end_flush();
             self.settle_times(interceptor);
             for header in &ended.requests {
                 // The body of the request is only padding.
@@ -92,7 +81,7 @@ impl FuseSession {
         let (files, device) = (self.known_files(), Arc::downgrade(&self.files.device));
         let (own, caches_writes) = (Arc::clone(&collection), self.files.options.caches_writes());
         let thread = std::thread::Builder::new().name("havre-syncfs".to_owned());
-        match thread.spawn(move || own.run(&files, caches_writes, &device)) {
+        match thread.spawn(move || own.run(files, caches_writes, &device)) {
             Ok(_) => self.syncs.collection = Some(collection),
             Err(_) => collection.fail(&self.files.device, Errno::AGAIN),
         }
@@ -100,26 +89,27 @@ impl FuseSession {
 }
 
 impl Collection {
-    fn run(&self, files: &KnownFiles, caches_writes: bool, device: &Weak<FuseDevice>) {
-        let collected = own_process::run(&[], || {
-            let mount = files.open_mount()?;
-            let flush = |file: &(u64, u32)| flush(mount.as_fd(), *file, caches_writes);
-            // After a failure, still write back the remaining files.
-            files.numbers.iter().map(flush).fold(Ok(()), Result::and)?;
-            let _ = self.result.set(Ok(()));
-            // Wake the serving thread so that it sees the result. A STATFS request does that
-            // reliably, because it is never answered from a cache.
-            let _ = rustix::fs::fstatfs(&mount);
-            Ok(())
-        });
-        if let Err(error) = collected
-            && self.result.get().is_none()
-            && let Some(device) = device.upgrade()
-        {
-            tracing::warn!(%error, "sync cannot write the cached data of a replicated directory");
-            self.fail(&device, error);
-            // Wake the serving thread for the requests that have arrived in the meantime.
-            let _ = own_process::run(&[], || files.open_mount().map(drop));
+    fn run(
+        &self,
+        KnownFiles { directory, files }: KnownFiles,
+        caches_writes: bool,
+        device: &Weak<FuseDevice>,
+    ) {
+        let (mut caller, open) = (MountCaller::start(None), MountCall::OpenMount(directory));
+        let flush = if caches_writes { MountCall::Flush } else { MountCall::Reopen };
+        let written =
+            caller.call(&open).and_then(|_| caller.call(&MountCall::SelectWritten(files)));
+        // Wake the serving thread afterwards, so that it sees the result and any further requests.
+        match written.and_then(|written| caller.call(&flush(written))) {
+            Ok(_) => {
+                let _ = self.result.set(Ok(()));
+                let _ = caller.call(&MountCall::Wake);
+            }
+            Err(error) => {
+                tracing::warn!(%error, "sync cannot write the cached data of a replicated directory");
+                device.upgrade().inspect(|device| self.fail(device, error));
+                let _ = MountCaller::start(None).call(&open);
+            }
         }
     }
 
@@ -131,31 +121,6 @@ impl Collection {
             // This fails if the mount is gone, in which case no reply is needed.
             let _ = device.reply(request.unique, Some(error), &[]);
         }
-    }
-}
-
-/// Makes the kernel write back its cached data for one file, and waits until it has finished.
-///
-/// With the write-back cache, this function tries to set [`FLUSH_TIME`]. Opening and closing the
-/// file would also work, but each open would trigger a virus scanner and break file leases. Without
-/// the write-back cache, the function does open and close the file. In that mode only mapped pages
-/// can be dirty, and only a close writes them back.
-fn flush(mount: BorrowedFd<'_>, file: (u64, u32), caches_writes: bool) -> Result<(), Errno> {
-    let flags = if caches_writes { OFlags::PATH } else { OFlags::RDONLY };
-    let Some(file) = KnownFiles::open(mount, file, flags)? else { return Ok(()) };
-    if !caches_writes {
-        return Ok(());
-    }
-    let times = Timestamps {
-        last_access: Timespec {
-            tv_sec: FLUSH_TIME.seconds,
-            tv_nsec: FLUSH_TIME.nanoseconds.into(),
-        },
-        last_modification: Timespec { tv_sec: 0, tv_nsec: UTIME_OMIT },
-    };
-    match rustix::fs::utimensat(&file, "", &times, AtFlags::EMPTY_PATH) {
-        Err(FLUSHED) => Ok(()),
-        other => other,
     }
 }
 

@@ -14,6 +14,7 @@
 //! [`super::serve`] and [`super::perform`] implement the requests themselves.
 
 mod exchange;
+mod flushing;
 mod forgetting;
 mod numbers;
 mod restoring;
@@ -34,7 +35,7 @@ use rustix::{
 };
 
 pub(super) use self::forgetting::DroppedInode;
-use self::times::FileTimes;
+use self::{flushing::CacheState, times::FileTimes};
 use super::{
     abi::ROOT,
     arena::{ArenaSlot, InodeTable},
@@ -97,6 +98,7 @@ struct FileInode {
     /// Whether the file is reachable only through a hidden name that Havre gave it.
     stowed: bool,
     times: FileTimes,
+    cache: CacheState,
     /// The value of [`InodeTree::lulls`] when the kernel last read the file into its cache. 0 if
     /// the kernel has never read the file.
     read_at: u32,
@@ -526,7 +528,7 @@ impl InodeTree {
     /// Assigns a previously allocated file ID to a node.
     pub(super) fn set_file(&mut self, number: u64, id: FileId) -> Result<(), Errno> {
         let node = self.nodes.get_mut(&number).ok_or(Errno::STALE)?;
-        node.file = Some(id);
+        (node.file, node.cache) = (Some(id), CacheState::Written);
         self.by_file.insert(id, number);
         self.arena.set_file(node.slot, id.0)
     }
@@ -565,6 +567,7 @@ impl FileInode {
             idle: false,
             stowed: false,
             times: FileTimes::NONE,
+            cache: CacheState::Clean,
             read_at: 0,
             grown_bytes: 0,
             unsynced: false,

@@ -6,7 +6,7 @@ use std::{os::fd::OwnedFd, sync::Arc};
 use havre_core::replication::record::FileId;
 use rustix::io::Errno;
 
-use super::{FileInode, InodeTree, KnownName, exchange};
+use super::{CacheState, FileInode, InodeTree, KnownName, exchange};
 use crate::{
     fuse::{
         action::DirectoryEntry,
@@ -33,7 +33,9 @@ impl InodeTree {
             let node = FileInode::new(row.kind, row.slot, row.generation);
             // An earlier daemon may have let the kernel read the file into its cache.
             let read_at = self.lulls;
-            let node = FileInode { lookups: row.lookups, file, read_at, ..node };
+            // Every change gives its file an ID.
+            let cache = if file.is_some() { CacheState::Written } else { CacheState::Clean };
+            let node = FileInode { lookups: row.lookups, file, cache, read_at, ..node };
             self.nodes.insert(row.number, node);
             self.highest_alias = self.highest_alias.max(super::numbers::alias_count(row.number));
         }

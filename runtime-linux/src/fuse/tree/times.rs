@@ -66,6 +66,11 @@ impl FileTimes {
         noted: None,
     };
 
+    /// Returns the modification time that the kernel had when it was last exchanged.
+    pub(super) fn in_kernel(&self) -> Option<FileTime> {
+        self.modified.get()
+    }
+
     /// Returns whether a modification time is pending.
     pub(super) const fn are_noted(&self) -> bool {
         self.noted.is_some()

@@ -131,12 +131,6 @@ impl InodeTree {
     pub(in crate::fuse) fn generation(&self, number: u64) -> u32 {
         self.nodes.get(&number).map_or(0, |node| node.generation)
     }
-
-    /// Returns the nodes that the kernel knows, with their generations.
-    pub(in crate::fuse) fn known(&self) -> impl Iterator<Item = (u64, u32)> {
-        let known = self.nodes.iter().filter(|(_, node)| node.lookups > 0);
-        known.map(|(number, node)| (*number, node.generation))
-    }
 }
 
 /// Derives a file's generation from its birth time. Returns 0 if the birth time is unknown.
