@@ -287,10 +287,10 @@ pub fn force_stop(
     may_run: bool,
 ) -> RunningProcedure {
     let mut steps = vec![ProcedureStep::Kill, ProcedureStep::AddressRemove];
+    steps.extend(
+        procedure_options.replicated.then_some(ProcedureStep::Volume(VolumeRequest::Fence)),
+    );
     if may_run {
-        steps.extend(
-            procedure_options.replicated.then_some(ProcedureStep::Volume(VolumeRequest::Fence)),
-        );
         steps.push(ProcedureStep::Release);
         steps.extend([StopPrim, StopBoth].map(ProcedureStep::Force));
     }

@@ -17,7 +17,7 @@
 
 use std::{
     collections::VecDeque,
-    fs::File,
+    fs::{File, TryLockError},
     io,
     ops::Range,
     os::fd::{AsFd as _, AsRawFd as _, BorrowedFd, OwnedFd},
@@ -34,7 +34,7 @@ use rustix::{
     io::Errno,
 };
 
-use super::fs::magic_path;
+use super::{error::VolumeError, fs::magic_path};
 
 /// The maximum number of pending writes. With FUSE's largest requests, they hold 8 MiB.
 const PENDING_MAX: usize = 32;
@@ -42,6 +42,8 @@ const PENDING_MAX: usize = 32;
 const REQUEST_BYTES_MAX: u64 = 4 << 20;
 /// After a direct write has failed, all writes use the page cache for this long.
 const PAUSE: Duration = Duration::from_mins(10);
+/// How long a new data path waits for the writes of the previous one, which are at most 8 MiB.
+const LOCK_LIMIT: Duration = Duration::from_secs(5);
 
 /// A write that owns its data.
 ///
@@ -97,10 +99,20 @@ impl<W: OwnedWrite> DirectWriter<W> {
     ///
     /// The writes of a killed daemon outlive it, and could overwrite newer data. The ring therefore
     /// holds a lock on `state_dir`, which the kernel releases after the ring's last write.
-    pub(super) fn new(state_dir: &Path) -> Self {
+    pub(super) fn new(state_dir: &Path) -> Result<Self, VolumeError> {
+        let (lock, begun) = (File::open(state_dir), Instant::now());
+        let lock = loop {
+            match lock.as_ref().map(File::try_lock) {
+                Ok(Err(TryLockError::WouldBlock)) if begun.elapsed() > LOCK_LIMIT => {
+                    return Err(VolumeError::EarlierWrites);
+                }
+                Ok(Err(TryLockError::WouldBlock)) => std::thread::sleep(Duration::from_millis(2)),
+                Ok(Err(TryLockError::Error(error))) => break Err(error),
+                Ok(Ok(())) | Err(_) => break lock,
+            }
+        };
         let open = || -> io::Result<_> {
-            let lock = File::open(state_dir)?;
-            lock.lock()?;
+            let lock = lock?;
             let ring = IoUring::new(PENDING_MAX as u32).and_then(|ring| {
                 ring.submitter().register_files(&[lock.as_raw_fd()]).map(|()| ring)
             });
@@ -109,7 +121,7 @@ impl<W: OwnedWrite> DirectWriter<W> {
         };
         let ring = open().inspect_err(|error| tracing::debug!(%error, "no direct writes")).ok();
         let (requests, finished) = Default::default();
-        Self { ring, requests, finished, last_token: 0, paused_until: None }
+        Ok(Self { ring, requests, finished, last_token: 0, paused_until: None })
     }
 
     /// Returns whether no write is pending, and every outcome has been taken.

@@ -48,6 +48,11 @@ pub(super) enum VolumeError {
     OpenFileLimit { limit: u64, needed: u64 },
     #[error("{0}: this kernel cannot hand the mount over to a new daemon; that needs Linux 6.9")]
     OldKernel(PathBuf),
+    #[error(
+        "the writes of the previous daemon have not ended: Havre tries again; if this lasts, check \
+         the data disk"
+    )]
+    EarlierWrites,
     #[error("more than 256 replicated directories")]
     TooManyDirectories,
     #[error("the local disk cannot be synced")]

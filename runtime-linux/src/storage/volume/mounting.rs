@@ -149,10 +149,21 @@ pub(super) fn is_untouched(settings: &VolumeSettings, directory: &Path) -> bool 
 /// Returns whether the daemon had a mount over `directory`. If so, the caller must also call
 /// [`let_go`], but may do that later.
 pub fn end_mount(descriptor_store: &Path, directory: &Path) -> bool {
-    let Ok(Some(mounted)) = fuse::mounted_at(directory) else { return false };
-    if !belongs(&mounted, Some(descriptor_store)) {
-        return false;
+    abort(Some(descriptor_store), directory)
+}
+
+/// Aborts all mounts of a module. This needs neither the data path's thread nor a working disk.
+pub(super) fn abort_all(settings: &VolumeSettings) {
+    for config in &settings.rfs.directories {
+        abort(settings.descriptor_store.as_deref(), &config.dir);
     }
+}
+
+fn abort(descriptor_store: Option<&Path>, directory: &Path) -> bool {
+    let mounts = fuse::mounts_at(directory).unwrap_or_default();
+    let Some(mounted) = mounts.iter().rfind(|it| belongs(it, descriptor_store)) else {
+        return false;
+    };
     if let Err(error) = mounted.abort() {
         tracing::warn!(directory = %directory.display(), %error, "cannot abort a mount");
     }

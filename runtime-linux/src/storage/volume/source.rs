@@ -140,10 +140,10 @@ impl SourceDataPath {
         generation: Generation,
         waker: &Arc<Waker>,
     ) -> Result<Self, (DirtySet, VolumeError)> {
-        let direct = DirectWriter::new(&settings.state_dir);
         let role = out_of_band_writers::watched_role(settings, &table);
-        match Self::mount(settings) {
-            Ok((sessions, places)) => {
+        match DirectWriter::new(&settings.state_dir).and_then(|it| Ok((it, Self::mount(settings)?)))
+        {
+            Ok((direct, (sessions, places))) => {
                 let rfs = &settings.rfs;
                 let bytes = havre_core::replication::item::REGION_BYTES;
                 let config = SourceConfig {

@@ -118,7 +118,10 @@ impl TargetDataPath {
         generation: Generation,
         waker: &Arc<Waker>,
     ) -> Result<Self, (DirtySet, VolumeError)> {
-        let direct = DirectWriter::new(&settings.state_dir);
+        let direct = match DirectWriter::new(&settings.state_dir) {
+            Ok(direct) => direct,
+            Err(error) => return Err((table, error)),
+        };
         let parts = Self::prepare(settings, waker).and_then(|(places, ring, syncer)| {
             Ok((TargetQuarantine::begin(settings, &places, waker)?, places, ring, syncer))
         });

@@ -17,7 +17,6 @@ use std::{
 
 use havre_core::{
     effect::{Outcome, StorageProbe, VolumeEvent, VolumeRequest},
-    ids::ModuleId,
     status::StorageTarget,
     time::Instant,
 };
@@ -25,7 +24,9 @@ use havre_replication::{
     driver::{DataPathDriver, DataPathRole, DataPathRoles},
     files::dirty_set::DirtySet,
 };
-use havre_runtime::{system::storage::DiskProbe, volume::idle::IdlePolling};
+use havre_runtime::{
+    node::server::on_a_thread, system::storage::DiskProbe, volume::idle::IdlePolling,
+};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use tokio::sync::{mpsc, oneshot};
 
@@ -42,6 +43,8 @@ const SLEEP_MAX: Duration = Duration::from_secs(10);
 /// The longest sleep while a deadline is pending. The limit is needed because the timeout of `poll`
 /// stops running while the machine is suspended.
 const LOOK_PERIOD: Duration = Duration::from_secs(1);
+/// If the thread has not fenced the data path within this time, the mounts are aborted.
+const FENCE_LIMIT: Duration = Duration::from_millis(500);
 
 enum VolumeControl {
     Request(VolumeRequest, oneshot::Sender<Outcome>),
@@ -54,7 +57,7 @@ enum VolumeControl {
 /// A handle to a module's data path. Dropping the handle stops the data path.
 #[derive(Debug)]
 pub struct VolumeHandle {
-    module: ModuleId,
+    settings: Arc<VolumeSettings>,
     directories: Arc<ProbedDirectories>,
     mounts_outlived: bool,
     control: Sender<VolumeControl>,
@@ -76,16 +79,27 @@ impl VolumeHandle {
         if let VolumeRequest::Probe(StorageProbe { target: StorageTarget::DataDisk, max_age }) =
             request
         {
-            let (directories, module) = (Arc::clone(&self.directories), self.module);
+            let (directories, module) = (Arc::clone(&self.directories), self.settings.module);
             return DiskProbe { module, max_age }.run(move |probe| directories.probe(probe)).await;
         }
-        let (sender, receiver) = oneshot::channel();
-        let ended = || Outcome::Failed("the data path has stopped: restart the module".into());
-        if self.control.send(VolumeControl::Request(request, sender)).is_err() {
-            return ended();
-        }
+        let (sender, mut receiver) = oneshot::channel();
+        let is_fence = request == VolumeRequest::Fence;
+        // If the thread has ended, the sender is dropped, which the receiver reports.
+        let _ = self.control.send(VolumeControl::Request(request, sender));
         self.waker.wake();
-        receiver.await.unwrap_or_else(|_| ended())
+        if is_fence {
+            if let Ok(Ok(outcome)) = tokio::time::timeout(FENCE_LIMIT, &mut receiver).await {
+                return outcome;
+            }
+            // A process that waits for the mount cannot be killed. After the abort it can, and no
+            // request can succeed any more.
+            let settings = Arc::clone(&self.settings);
+            on_a_thread(move || mounting::abort_all(&settings)).await;
+        }
+        let outcome = if receiver.is_terminated() { None } else { receiver.await.ok() };
+        outcome.unwrap_or_else(|| {
+            Outcome::Failed("the data path has stopped: restart the module".into())
+        })
     }
 }
 
@@ -124,7 +138,8 @@ pub fn start(
     let (control, commands) = channel();
     let (events, receiver) = mpsc::unbounded_channel();
     let name = format!("havre-{}", settings.module);
-    let (module, directories) = (settings.module, Arc::new(ProbedDirectories::of(&settings)));
+    let (shared, directories) =
+        (Arc::new(settings.clone()), Arc::new(ProbedDirectories::of(&settings)));
     if mounts_outlived {
         directories.held(&settings);
     }
@@ -146,7 +161,10 @@ pub fn start(
         .run();
     })?;
     let thread = Some(thread);
-    Ok((VolumeHandle { module, directories, mounts_outlived, control, waker, thread }, receiver))
+    Ok((
+        VolumeHandle { settings: shared, directories, mounts_outlived, control, waker, thread },
+        receiver,
+    ))
 }
 
 /// What the loop does after it has handled its commands.
@@ -262,7 +280,15 @@ impl VolumeThread {
     fn take_commands(&mut self) -> LoopDecision {
         loop {
             match self.commands.try_recv() {
-                Ok(VolumeControl::Request(request, asker)) => self.command(request, asker),
+                Ok(VolumeControl::Request(request, asker)) => {
+                    if request == VolumeRequest::Fence
+                        && matches!(self.roles.role, DataPathRole::Idle)
+                    {
+                        // Nothing serves the mounts of an earlier daemon, so their users are stuck.
+                        self.end_left_mounts_in_place();
+                    }
+                    self.command(request, asker);
+                }
                 Ok(VolumeControl::End) | Err(TryRecvError::Disconnected) => {
                     return LoopDecision::End;
                 }

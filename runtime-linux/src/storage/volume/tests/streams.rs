@@ -153,7 +153,7 @@ fn direct_writes_pause_after_a_failure_and_the_next_data_path_waits_for_them() {
     need::root();
     let disk = SmallDisk::new(16 << 20);
     let file = File::create(disk.mount.join("file")).expect("create");
-    let mut writer = DirectWriter::new(&disk.mount);
+    let mut writer = DirectWriter::new(&disk.mount).expect("no earlier writer");
     let mut outcomes = Vec::new();
     for offset in (0..32 * MIB as u64).step_by(MIB) {
         let write = AlignedWrite(vec![7; MIB + 4096]);

@@ -165,6 +165,17 @@ impl VolumeThread {
         Ok(self.labels.inspect_beneath(dir, root))
     }
 
+    /// Aborts the mounts that an earlier daemon left. They stay in place, so that an application that
+    /// is not dead yet cannot reach the backing directories.
+    pub(super) fn end_left_mounts_in_place(&self) {
+        let Some(store) = &self.settings.descriptor_store else { return };
+        for config in &self.settings.rfs.directories {
+            if mounting::end_mount(store, &config.dir) {
+                mounting::let_go(store, &config.dir);
+            }
+        }
+    }
+
     /// Closes the mounts that an earlier daemon left. Call this if they will not be resumed. The
     /// descriptor store may still hold them, or the watchdog may have aborted them since
     /// [`prepare`](Self::prepare).
