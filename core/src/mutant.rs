@@ -155,6 +155,8 @@ mutants! {
     FullDiskNotNoticed,
     /// A new daemon adopts an application that was still starting or stopping.
     ResumesUnfinishedScripts,
+    /// A new daemon waits for a blocked data path as long as if it were syncing a large file.
+    ResumeWaitsForDataPath,
     /// An application counts as stopped although `stop_prim` has not succeeded.
     FailedStopForgotten,
     /// A stream may be resumed although one of its changes could not be sent.

@@ -46,6 +46,8 @@ pub struct StorageLimits {
     pub stall: Duration,
     /// If a probe is unanswered for this long, its disk counts as hung (`disktimeout`).
     pub limit: Duration,
+    /// The same limit for the data path.
+    pub data_path_limit: Duration,
     /// If the secondary's data path does not respond for this long, the primary continues without
     /// the secondary.
     pub hold: Duration,
@@ -57,7 +59,15 @@ impl StorageLimits {
     pub fn new(heartbeat_timeout: Duration, disk_timeout: Duration) -> Self {
         let period = (heartbeat_timeout / 5).clamp(PERIOD.0, PERIOD.1);
         let hold = heartbeat_timeout.saturating_sub(period).max(STALL.0);
-        Self { period, stall: hold.min(STALL.1).min(disk_timeout), limit: disk_timeout, hold }
+        let (stall, data_path_limit) =
+            (hold.min(STALL.1).min(disk_timeout), disk_timeout * DATA_PATH_FACTOR);
+        Self { period, stall, limit: disk_timeout, data_path_limit, hold }
+    }
+
+    /// Returns the limits for a data path that is taking over the mounts of an earlier daemon. It
+    /// syncs no large file then, and the whole application waits for it.
+    pub const fn while_resuming(self) -> Self {
+        Self { data_path_limit: self.limit, ..self }
     }
 }
 
@@ -77,6 +87,8 @@ pub enum StorageHealth {
 struct PendingProbe {
     op: OpId,
     sent: Instant,
+    /// When the target counts as hung.
+    hung_at: Instant,
     round: u64,
 }
 
@@ -95,7 +107,7 @@ struct WatchedTarget {
 impl WatchedTarget {
     fn limit(&self, limits: &StorageLimits) -> Duration {
         match self.target {
-            StorageTarget::DataPath => limits.limit * DATA_PATH_FACTOR,
+            StorageTarget::DataPath => limits.data_path_limit,
             StorageTarget::DataDisk | StorageTarget::StateDisk => limits.limit,
         }
     }
@@ -105,7 +117,7 @@ impl WatchedTarget {
         match self.failure {
             Some(_) => StorageHealth::Failed,
             None if mutant::active(Mutant::HangNotNoticed) => StorageHealth::Healthy,
-            None if age >= self.limit(limits) => StorageHealth::Hung,
+            None if self.pending.is_some_and(|probe| now >= probe.hung_at) => StorageHealth::Hung,
             None if age >= limits.stall => StorageHealth::Stalled,
             None => StorageHealth::Healthy,
         }
@@ -116,7 +128,7 @@ impl WatchedTarget {
             (None, _) => Some(self.next_at),
             _ if mutant::active(Mutant::HangNotNoticed) => None,
             (Some(probe), StorageHealth::Healthy) => Some(probe.sent + limits.stall),
-            (Some(probe), StorageHealth::Stalled) => Some(probe.sent + self.limit(limits)),
+            (Some(probe), StorageHealth::Stalled) => Some(probe.hung_at),
             (Some(_), StorageHealth::Hung | StorageHealth::Failed) => None,
         }
     }
@@ -175,7 +187,8 @@ impl StorageMonitor {
                 let fresh = demanded || watched.failure.is_some();
                 let max_age = if fresh { Duration::ZERO } else { limits.period / 2 };
                 let op = send(StorageProbe { target: watched.target, max_age });
-                watched.pending = Some(PendingProbe { op, sent: now, round: self.round });
+                let hung_at = now + watched.limit(limits);
+                watched.pending = Some(PendingProbe { op, sent: now, hung_at, round: self.round });
                 watched.next_at = now.next_multiple_of(limits.period);
             }
         }

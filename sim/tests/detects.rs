@@ -56,7 +56,7 @@ pub(crate) const KNOWN: [(Mutant, u64); 28] = [
 
 /// The bugs that random plans do not expose. They appear only if the module has checkers, or if a
 /// particular fault persists. Each bug is listed with a scenario that exposes it.
-const BY_SCENARIO: [(Mutant, &str); 24] = [
+const BY_SCENARIO: [(Mutant, &str); 25] = [
     (Mutant::CompleteBarrierWhilePeerLost, "quorum/commits-wait-for-the-witness"),
     (Mutant::TargetAcksBeforeSync, "replication/both-lose-power-after-a-commit"),
     (Mutant::PromoteBeforeSettled, "sick/power-cut-in-a-slow-takeover"),
@@ -77,6 +77,7 @@ const BY_SCENARIO: [(Mutant, &str); 24] = [
     (Mutant::RecentDirtyRegionsCleared, "regressions/0020-checkpoint-after-a-snapshot"),
     (Mutant::FullDiskNotNoticed, "sick/disk-of-an-idle-secondary-is-full"),
     (Mutant::ResumesUnfinishedScripts, "regressions/0023-daemon-killed-during-the-scripts"),
+    (Mutant::ResumeWaitsForDataPath, "regressions/resume-whose-data-path-hangs"),
     (Mutant::TakesOverUnrecorded, "regressions/0024-primary-dies-before-it-records-the-resync"),
     (Mutant::ReconnectsOnOldHeartbeat, "regressions/0025-stream-breaks-before-the-next-heartbeat"),
     (Mutant::FailedStopForgotten, "sick/failed-stop-is-repeated"),

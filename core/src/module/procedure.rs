@@ -184,13 +184,17 @@ pub fn vacate() -> RunningProcedure {
 pub fn resume(
     procedure_options: MirrorProcedureOptions,
     before: Vec<RecordChange>,
-    generation: Generation,
+    NextGeneration { generation, begins }: NextGeneration,
 ) -> RunningProcedure {
-    let mut changes = before;
-    changes.push(RecordChange::Advance(generation));
-    let mut steps = vec![ProcedureStep::Commit(generation), ProcedureStep::Record(changes)];
+    let held = begins == GenerationStart::Deferred;
+    let (mut changes, mut steps) = (before, Vec::new());
+    if !held {
+        changes.push(RecordChange::Advance(generation));
+        steps.push(ProcedureStep::Commit(generation));
+    }
+    steps.push(ProcedureStep::Record(changes));
     if procedure_options.replicated {
-        steps.push(ProcedureStep::Volume(VolumeRequest::Serve { generation, held: false }));
+        steps.push(ProcedureStep::Volume(VolumeRequest::Serve { generation, held }));
     }
     steps.push(ProcedureStep::AddressAdd);
     RunningProcedure::new(Goal::Promoted, State::Alone, State::Alone, ScriptAction::Start, steps)

@@ -107,6 +107,7 @@ impl DirectEngine<'_> {
             volume_wake: None,
             requests: 0,
             serving: None,
+            blocked: Vec::new(),
             stream: None,
             connecting: None,
             attempts: 0,

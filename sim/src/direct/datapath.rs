@@ -5,6 +5,7 @@ use havre_core::{
     effect::{NodeInput, Outcome, VolumeEvent, VolumeRequest},
     ids::{NodeId, OpId},
     machine::Out,
+    status::StorageTarget,
 };
 
 use crate::{
@@ -44,6 +45,22 @@ impl DirectEngine<'_> {
             (&request, self.machines[host.index()].node_mut())
         {
             daemon.serving = Some(op);
+        }
+        self.pass_unless_blocked(host, op, request);
+    }
+
+    /// Passes a request to the data path, or queues it if the data path's thread is blocked.
+    pub(super) fn pass_unless_blocked(&mut self, host: HostId, op: OpId, request: VolumeRequest) {
+        let machine = &mut self.machines[host.index()];
+        let Daemon::Node(daemon) = &mut machine.daemon else { return };
+        let is_blocked = match request {
+            VolumeRequest::Probe(probe) if probe.target != StorageTarget::DataPath => false,
+            VolumeRequest::Serve { .. } => machine.disk.faults.serving_hangs,
+            _ => !daemon.blocked.is_empty(),
+        };
+        if is_blocked {
+            machine.disk.hits.slowed += 1;
+            return daemon.blocked.push((op, request));
         }
         self.volume_input(host, VolumeInput::Request { op, request });
     }

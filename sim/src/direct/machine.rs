@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use havre_core::{
+    effect::VolumeRequest,
     effect::{Effect, Record, WitnessRecord},
     ids::{ModuleId, NodeId, OpId},
     machine::Out,
@@ -87,6 +88,8 @@ pub(super) struct NodeDaemon {
     /// The last `Serve` request to the data path. An application that outlived the previous daemon
     /// stays blocked until this request completes.
     pub(super) serving: Option<OpId>,
+    /// The requests that wait because the data path's thread is blocked.
+    pub(super) blocked: Vec<(OpId, VolumeRequest)>,
     /// The stream to the peer's data path.
     pub(super) stream: Option<StreamId>,
     /// The ID of the connection attempt in progress.

@@ -229,6 +229,11 @@ impl DirectEngine<'_> {
         for ticket in self.machines[host.index()].disk.set_faults(faults) {
             self.later(host, 0, MachineInput::Disk(ticket));
         }
+        let blocked =
+            self.machines[host.index()].node_mut().map(|it| std::mem::take(&mut it.blocked));
+        for (op, request) in blocked.unwrap_or_default() {
+            self.pass_unless_blocked(host, op, request);
+        }
     }
 
     /// Passes the result of a disk operation to the component that submitted it.

@@ -79,6 +79,9 @@ pub struct DiskFaults {
     /// If set, the data cannot be made available to the application. On a real server this happens
     /// when a mount fails or a port is in use.
     pub cannot_serve: bool,
+    /// If set, the data path's thread blocks when it is asked to serve, although the disks work.
+    #[serde(default)]
+    pub serving_hangs: bool,
     /// The factor by which the duration of every operation is multiplied.
     pub slowdown: u32,
     /// Writes of blocks and files fail with ENOSPC.
@@ -103,6 +106,7 @@ impl Default for DiskFaults {
             area: DiskArea::Whole,
             hangs: false,
             cannot_serve: false,
+            serving_hangs: false,
             slowdown: 1,
             full: false,
             read_error_ppm: 0,

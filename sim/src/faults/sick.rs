@@ -58,6 +58,8 @@ pub(super) fn plan(seed: u64) -> RunPlan {
     let mut steps = pair_steps();
     if seed.is_multiple_of(8) {
         strike_the_start(&setup, &mut draw, &mut steps);
+    } else if seed % 16 == 2 {
+        strike_the_resume(&setup, &mut draw, &mut steps);
     }
     for _ in 0..draw.between(1, 3) {
         round(&setup, &mut draw, &mut steps);
@@ -181,6 +183,23 @@ fn strike_the_start(setup: &ClusterSetup, draw: &mut DrawSequence, steps: &mut V
     let limits = StorageLimits::new(setup.timeout, DISK_TIMEOUT);
     let noticed = if sickness == Sickness::Hangs { limits.limit } else { Duration::ZERO };
     serve_and_heal(setup, limits.period + noticed + setup.timeout + ROLE_CHANGE, draw, steps);
+}
+
+/// Adds a restart of the primary's daemon, whose data path then blocks or fails.
+fn strike_the_resume(setup: &ClusterSetup, draw: &mut DrawSequence, steps: &mut Vec<PlanStep>) {
+    let (who, serving_hangs) = (Selector::Host(HostId::A), !draw.one_in(3));
+    let faults =
+        DiskFaults { serving_hangs, cannot_serve: !serving_hangs, ..DiskFaults::default() };
+    steps.push(after(REST, PlanAction::Disk { who, fault: DiskStep::Faults(faults), span: None }));
+    let back_after = Some(draw.millis(10, 1_000));
+    steps.push(after(Duration::ZERO, PlanAction::Crash { who, back_after }));
+    let limits = StorageLimits::new(setup.timeout, DISK_TIMEOUT);
+    serve_and_heal(
+        setup,
+        limits.period + limits.limit + setup.timeout + ROLE_CHANGE * 2,
+        draw,
+        steps,
+    );
 }
 
 /// Adds steps that expect the application to serve within `bound`, and then end the fault.

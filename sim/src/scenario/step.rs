@@ -400,6 +400,7 @@ fn disk(who: &str, keys: &mut StepKeys) -> Result<PlanAction, SyntaxError> {
     let faults = match name {
         "healthy" => DiskFaults::default(),
         "fails" => healthy.failing(),
+        "serving-hangs" => DiskFaults { serving_hangs: true, ..healthy },
         "cannot-serve" => DiskFaults { cannot_serve: true, ..healthy },
         "hangs" => DiskFaults { hangs: true, ..healthy },
         "full" => DiskFaults { full: true, ..healthy },
@@ -420,7 +421,7 @@ fn disk(who: &str, keys: &mut StepKeys) -> Result<PlanAction, SyntaxError> {
             return Err(SyntaxError::Invalid(format!(
                 "unknown disk fault `{other}`; known: healthy, full, slow N, read-errors P, \
                  write-errors P, flush-errors P, lying-flush, misdirect P, rot, replace, empty, \
-                 back-up, put-back, fails, hangs, cannot-serve, snapshot, revert"
+                 back-up, put-back, fails, hangs, cannot-serve, serving-hangs, snapshot, revert"
             )));
         }
     };

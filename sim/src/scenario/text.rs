@@ -243,6 +243,7 @@ fn faults_text(faults: &DiskFaults) -> String {
         return format!("{name} {}", share(ppm));
     }
     match faults {
+        DiskFaults { serving_hangs: true, .. } => "serving-hangs".into(),
         DiskFaults { cannot_serve: true, .. } => "cannot-serve".into(),
         DiskFaults { hangs: true, .. } => "hangs".into(),
         DiskFaults { full: true, .. } => "full".into(),

@@ -39,7 +39,8 @@ impl Mirror {
             && !generation.is_forced()
             && before.iter().all(|change| matches!(change, RecordChange::Epoch(_)))
             && self.runner.record_writer.durable().lineage.copy.is_whole()
-            && self.peer_has_equal_copy()
+            // A restarted daemon may not have heard its peer yet.
+&& (self.peer_has_equal_copy() || self.is_reopening())
             && !mutant::active(Mutant::GenerationBegunEarly);
         self.deferred = defers.then_some(DeferredGeneration::Unneeded(generation));
         if defers { GenerationStart::Deferred } else { GenerationStart::AtOnce }

@@ -71,6 +71,10 @@ impl Mirror {
         self.use_proof(out);
         self.watch_resync(now);
         if self.probes() {
+            let is_resuming =
+                self.is_reopening() || matches!(self.mode, MirrorMode::Resuming { .. });
+            let is_urgent = is_resuming && !mutant::active(Mutant::ResumeWaitsForDataPath);
+            let limits = if is_urgent { limits.while_resuming() } else { limits };
             let (module, ops) = (self.settings.module, &mut self.runner.ops);
             self.storage.send_due(now, &limits, |probe| {
                 let (op, request) = (ops.take(), VolumeRequest::Probe(probe));
@@ -167,7 +171,7 @@ impl Mirror {
                 self.fence_to(now, goal, out);
             }
             MirrorMode::Resuming { .. } if lost => self.fence(now, out),
-            _ if lost && self.peer_can_take_back() => {
+            _ if lost && (self.peer_can_take_back() || self.is_reopening()) => {
                 self.fence_to(now, StopGoal::Wait(reason), out);
             }
             MirrorMode::Primary { .. } | MirrorMode::Restarting { .. }

@@ -4,6 +4,9 @@
 //! access. The new daemon must acquire the lease again. If the lease is refused, the node is
 //! fenced: the application and the virtual IP address are removed. The node is also fenced if the
 //! old daemon exited while scripts were starting or stopping the application.
+//!
+//! The new generation is [deferred](super::deferral) until the data path is open. If that takes longer
+//! than `disktimeout`, the node is fenced, and the peer still has every acknowledged write.
 
 use super::{Mirror, MirrorAction, MirrorMode, MirrorRecordPurpose, health::AwaitedProof};
 use crate::{
@@ -147,6 +150,11 @@ impl Mirror {
         self.evaluate_at = Some((now + self.settings.pulse).min(until));
     }
 
+    /// Returns whether an adopted application is waiting for the data path to open.
+    pub(super) fn is_reopening(&self) -> bool {
+        self.mode == MirrorMode::Promoting { from: State::Alone } && self.promotion.can_retract()
+    }
+
     /// Resumes as primary after the lease has been acquired again.
     pub(super) fn resumed(
         &mut self,
@@ -164,6 +172,8 @@ impl Mirror {
             StateReason::ResumesAfterRestart,
             out,
         );
+        let begins = self.plan_generation(generation, &before);
+        let generation = procedure::NextGeneration { generation, begins };
         let sequence = procedure::resume(self.settings.procedure_options, before, generation);
         self.begin(now, sequence, out);
     }

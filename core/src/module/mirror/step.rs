@@ -414,9 +414,7 @@ impl Mirror {
             }
             // The application could not be resumed. Its stop script might hang, because the
             // application is still waiting for its files.
-            MirrorMode::Promoting { from: State::Alone }
-                if self.promotion.can_retract() && matches!(reason, WaitReason::Volume(_)) =>
-            {
+            _ if self.is_reopening() && matches!(reason, WaitReason::Volume(_)) => {
                 self.retract(now, out);
                 self.fence_to(now, StopGoal::Wait(reason), out);
             }
