@@ -91,9 +91,7 @@ use self::{
     tree::InodeTree,
 };
 pub use self::{
-    device::{
-        MountedFileSystem, is_replicated, mounted_at, mounts_at, mounts_below, source, unmount,
-    },
+    device::{MountedFileSystem, is_replicated, mounted_at, mounts_at, source, unmount},
     intercept::{
         AppliedOperation, BackingWrite, DirectCall, FileReference, Interceptor, Operation,
         PassThrough, UnlinkedFile,

@@ -19,13 +19,12 @@ use rustix::{
     io::Errno,
 };
 
-use super::mounts_below;
-use crate::storage::volume::fs::open_root;
+use crate::storage::volume::{fs::open_root, system_mounts::storage_inside};
 
 pub(super) fn open(directory: &Path) -> Result<OwnedFd, Errno> {
     // A detached clone does not contain nested mounts. Through a clone, an access would reach the
     // files hidden under such a mount, instead of failing with EXDEV.
-    if mounts_below(directory).is_ok_and(|inside| !inside.is_empty()) {
+    if storage_inside(directory).is_some() {
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC | OFlags::NOATIME;
         return rustix::fs::open(directory, flags, Mode::empty());
     }

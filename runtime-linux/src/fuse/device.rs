@@ -352,17 +352,6 @@ pub fn mounts_at(directory: &Path) -> std::io::Result<Vec<MountedFileSystem>> {
     Ok(lines.filter_map(MountedFileSystem::parse).collect())
 }
 
-/// Returns the mount points below `directory`, escaped as in `/proc/self/mountinfo`.
-///
-/// # Errors
-/// Fails if the mount table cannot be read.
-pub fn mounts_below(directory: &Path) -> std::io::Result<Vec<String>> {
-    let above = format!("{}/", escape(&resolved(directory)));
-    let table = fs::read_to_string("/proc/self/mountinfo")?;
-    let places = table.lines().filter_map(|line| line.split(' ').nth(4));
-    Ok(places.filter(|place| place.starts_with(&above)).map(str::to_owned).collect())
-}
-
 /// Returns the name that appears as the source in the mount table, for the daemon with ID `owner`.
 /// The ID 0 stands for no particular daemon.
 pub fn source(owner: u64) -> String {

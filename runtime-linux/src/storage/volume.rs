@@ -29,6 +29,7 @@ mod readonly;
 mod restrict;
 mod settings;
 mod source;
+pub(crate) mod system_mounts;
 mod target;
 #[cfg(any(test, feature = "testkit"))]
 pub mod testkit;

@@ -243,7 +243,15 @@ fn within<T: Send>(namespace: &MountNamespace, job: impl FnOnce() -> T + Send) -
 pub(super) fn unmount(directory: &Path) -> Result<(), Errno> {
     let at = resolved(directory);
     let table = mounts(Path::new("/proc/self")).unwrap_or_default();
-    let top = table.into_iter().rfind(|mount| mount.point == at);
+    let top = table.iter().rfind(|mount| mount.point == at).cloned();
+    // After `mount --rbind /dev jail/dev`, unmounting would propagate to the host's `/dev/pts`.
+    let is_bound =
+        |it: &MountEntry| it.group.is_some() && it.point != at && it.point.starts_with(&at);
+    if top.is_some() && table.iter().any(is_bound) {
+        let private = MountPropagationFlags::PRIVATE | MountPropagationFlags::REC;
+        // If this fails, the unmount below fails too and reports the cause.
+        let _ = rustix::mount::mount_change(&at, private);
+    }
     fuse::unmount(directory)?;
     let Some(top) = top else { return Ok(()) };
     let copies = namespaces().into_iter().enumerate().filter_map(|(index, mut one)| {
@@ -283,6 +291,11 @@ fn remove(mount: &MountEntry) {
     if !top.and_then(mount_of).is_ok_and(|top| top == mount.id) {
         return;
     }
+    // As in `unmount`, the mounts that were bound into this one must keep their originals.
+    let _ = rustix::mount::mount_change(
+        &mount.point,
+        MountPropagationFlags::PRIVATE | MountPropagationFlags::REC,
+    );
     let flags = UnmountFlags::DETACH | UnmountFlags::NOFOLLOW;
     if let Err(error) = rustix::mount::unmount(&mount.point, flags) {
         tracing::warn!(place = %mount.point.display(), %error, "cannot unmount this path");

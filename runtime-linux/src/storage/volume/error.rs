@@ -36,7 +36,7 @@ pub(super) enum VolumeError {
          while {directory} is replicated: unmount {inside}, or mount that file system \
          elsewhere and replicate it as a separate directory"
     )]
-    NestedMount { directory: PathBuf, inside: String },
+    NestedMount { directory: PathBuf, inside: PathBuf },
     #[error(
         "cannot access {path}, which <tocheck> requires: {error}; is the right file system mounted?"
     )]

@@ -26,6 +26,7 @@ use rustix::io::Errno;
 use super::{
     entries,
     fs::{descriptor, magic_path},
+    system_mounts,
     ways::{AccessPath, FileSystemPlace, MountEntry, MountNamespace, namespaces, resolved},
 };
 use crate::fuse;
@@ -222,23 +223,26 @@ pub(super) fn nested_mounts(
         })
     };
     let is_replicated = |path: &Path| inside(path).is_some_and(|at| !places.excludes(&at));
+    let holds_no_data = |mount: &MountEntry| {
+        let mut below = directories.iter().filter_map(|it| mount.point.strip_prefix(it).ok());
+        below.any(|below| system_mounts::holds_no_data(mount, below))
+    };
     // Returns whether the files of a mount are stored in a replicated place, or need no copy.
     let is_safe = |mount: &MountEntry| match &*mount.kind {
-        _ if mount.read_only => true,
+        _ if mount.read_only || holds_no_data(mount) => true,
         kind if fuse::is_replicated(kind) => mounts.iter().any(|top| {
             let shown = mount.root.strip_prefix(&top.root).map(|below| top.point.join(below));
             top.device == mount.device
                 && directories.contains(&top.point)
                 && shown.is_ok_and(|shown| shown == top.point || is_replicated(&shown))
         }),
-        // The next three arms accept the mounts that container engines create inside their storage
+        // The next two arms accept the mounts that container engines create inside their storage
         // directory.
         "overlay" => mount
             .upper_layer
             .as_ref()
             .is_none_or(|it| it.is_relative() || is_replicated(&resolved(it))),
-        "tmpfs" => mount.point.ends_with("userdata/shm") || mount.point.ends_with("mounts/shm"),
-        "fuse.fuse-overlayfs" | "nsfs" => true,
+        "fuse.fuse-overlayfs" => true,
         _ => fs::read_to_string(format!("/sys/dev/block/{}/loop/backing_file", mount.device))
             .is_ok_and(|image| is_replicated(Path::new(image.trim_end()))),
     };

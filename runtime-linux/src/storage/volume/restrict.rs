@@ -24,8 +24,8 @@ struct MountAttributes {
     user_namespace: u64,
 }
 
-/// Adds the restrictions in `flags` to the mount `tree`, and sets its propagation type. An empty
-/// `propagation` leaves the type unchanged.
+/// Adds the restrictions in `flags` to all mounts of `tree`, and sets their propagation type. An
+/// empty `propagation` leaves the type unchanged.
 pub(super) fn restrict(
     tree: BorrowedFd<'_>,
     flags: StatVfsMountFlags,
@@ -45,7 +45,7 @@ pub(super) fn restrict(
             libc::SYS_mount_setattr,
             tree.as_raw_fd(),
             c"".as_ptr(),
-            libc::AT_EMPTY_PATH,
+            libc::AT_EMPTY_PATH | libc::AT_RECURSIVE,
             &raw const attributes,
             size_of::<MountAttributes>(),
         )

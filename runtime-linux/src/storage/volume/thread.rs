@@ -32,7 +32,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::{
     label::CopyLabels, mounting, probe::ProbedDirectories, settings::VolumeSettings,
-    source::SourceDataPath, target::TargetDataPath,
+    source::SourceDataPath, system_mounts::HiddenMount, target::TargetDataPath,
 };
 use crate::{daemon::clock, process::waker::Waker};
 
@@ -46,8 +46,11 @@ const LOOK_PERIOD: Duration = Duration::from_secs(1);
 /// If the thread has not fenced the data path within this time, the mounts are aborted.
 const FENCE_LIMIT: Duration = Duration::from_millis(500);
 
+/// The outcome of a request, and the mounts that must be shown before the application starts.
+type VolumeReply = (Outcome, Vec<HiddenMount>);
+
 enum VolumeControl {
-    Request(VolumeRequest, oneshot::Sender<Outcome>),
+    Request(VolumeRequest, oneshot::Sender<VolumeReply>),
     End,
     /// Simulates a crash of the daemon: nothing is unmounted, and no request gets a reply.
     #[cfg(test)]
@@ -88,7 +91,7 @@ impl VolumeHandle {
         let _ = self.control.send(VolumeControl::Request(request, sender));
         self.waker.wake();
         if is_fence {
-            if let Ok(Ok(outcome)) = tokio::time::timeout(FENCE_LIMIT, &mut receiver).await {
+            if let Ok(Ok((outcome, _))) = tokio::time::timeout(FENCE_LIMIT, &mut receiver).await {
                 return outcome;
             }
             // A process that waits for the mount cannot be killed. After the abort it can, and no
@@ -96,10 +99,14 @@ impl VolumeHandle {
             let settings = Arc::clone(&self.settings);
             on_a_thread(move || mounting::abort_all(&settings)).await;
         }
-        let outcome = if receiver.is_terminated() { None } else { receiver.await.ok() };
-        outcome.unwrap_or_else(|| {
-            Outcome::Failed("the data path has stopped: restart the module".into())
-        })
+        let reply = if receiver.is_terminated() { None } else { receiver.await.ok() };
+        let Some((outcome, hidden)) = reply else {
+            return Outcome::Failed("the data path has stopped: restart the module".into());
+        };
+        if outcome == Outcome::Done && !hidden.is_empty() {
+            on_a_thread(|| hidden.into_iter().for_each(HiddenMount::show)).await;
+        }
+        outcome
     }
 }
 
@@ -157,6 +164,7 @@ pub fn start(
             labels,
             probed,
             mounts,
+            hidden: Vec::new(),
         }
         .run();
     })?;
@@ -182,7 +190,7 @@ struct VolumeThread {
     waker: Arc<Waker>,
     commands: Receiver<VolumeControl>,
     events: mpsc::UnboundedSender<VolumeEvent>,
-    roles: DataPathRoles<SourceDataPath, TargetDataPath, oneshot::Sender<Outcome>>,
+    roles: DataPathRoles<SourceDataPath, TargetDataPath, oneshot::Sender<VolumeReply>>,
     /// The dirty set, if it has been read and the data path is idle. While the data path is a
     /// source or target, that role owns the dirty set.
     table: Option<DirtySet>,
@@ -190,12 +198,14 @@ struct VolumeThread {
     /// The kernel's mount table, which is polled for changes.
     mounts: Option<File>,
     probed: Arc<ProbedDirectories>,
+    /// The mounts that the new source has hidden, until its request is answered.
+    hidden: Vec<HiddenMount>,
 }
 
 impl DataPathDriver for VolumeThread {
     type Source = SourceDataPath;
     type Target = TargetDataPath;
-    type Asker = oneshot::Sender<Outcome>;
+    type Asker = oneshot::Sender<VolumeReply>;
 
     fn roles(&mut self) -> &mut DataPathRoles<SourceDataPath, TargetDataPath, Self::Asker> {
         &mut self.roles
@@ -223,7 +233,7 @@ impl DataPathDriver for VolumeThread {
 
     fn answer(&mut self, asker: Self::Asker, outcome: Outcome) {
         // The requester may have stopped waiting.
-        let _ = asker.send(outcome);
+        let _ = asker.send((outcome, std::mem::take(&mut self.hidden)));
     }
 
     fn report(&mut self, event: VolumeEvent) {

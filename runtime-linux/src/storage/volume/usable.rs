@@ -6,8 +6,8 @@ use havre_core::config::module::ReplicatedConfig;
 use havre_runtime::volume::room;
 use rustix::fs::{Mode, OFlags, StatVfsMountFlags};
 
-use super::{mounting, settings::VolumeSettings};
-use crate::{fuse, process::open_files, storage::volume::error::VolumeError};
+use super::{mounting, settings::VolumeSettings, system_mounts};
+use crate::{process::open_files, storage::volume::error::VolumeError};
 
 /// Checks a directory before anything is mounted over it.
 ///
@@ -35,7 +35,7 @@ pub(super) fn check(
     if is_mixed_overlay(dir, kind.dev()) {
         return Err(VolumeError::MixedOverlay(dir.clone()));
     }
-    if let Some(inside) = fuse::mounts_below(dir).unwrap_or_default().into_iter().next() {
+    if let Some(inside) = system_mounts::storage_inside(dir) {
         return Err(VolumeError::NestedMount { directory: dir.clone(), inside });
     }
     for path in &config.to_check {

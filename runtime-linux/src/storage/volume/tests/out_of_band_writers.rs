@@ -622,7 +622,11 @@ fn a_node_gives_up_its_role_if_the_path_of_its_directory_leads_elsewhere() {
         });
         drop(pair);
         shell.run(&format!("cd {} && {undo}", top.path().display()));
-        assert_eq!(crate::fuse::mounts_below(top.path()).expect("a table"), [""; 0], "{change}");
+        assert_eq!(
+            crate::storage::volume::system_mounts::storage_inside(top.path()),
+            None,
+            "{change}"
+        );
     }
 }
 

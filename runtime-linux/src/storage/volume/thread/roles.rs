@@ -24,6 +24,7 @@ use crate::storage::volume::{
     offline_changes::KnownCopyState,
     readonly,
     source::SourceDataPath,
+    system_mounts::HiddenMount,
     target::{TargetDataPath, duty},
     usable,
 };
@@ -218,6 +219,7 @@ impl VolumeThread {
             return self.set_role(Err((table, error)));
         }
         duty::before_serving(&self.settings, &mut table);
+        self.hidden = bare.iter().flat_map(|it| HiddenMount::all_inside(&it.dir)).collect();
         let made = SourceDataPath::start(&self.settings, table, generation, &self.waker);
         if let Ok(source) = &made {
             let all = self.settings.rfs.directories.iter().zip(0..=u8::MAX);
