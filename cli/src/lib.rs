@@ -145,6 +145,11 @@ pub trait Commands {
         bail!("this system replicates directories directly and needs no virtual disk for them")
     }
 
+    /// Runs `havre volume maintain`. `words` are a program and its arguments.
+    fn maintain(&self, _directories: &[PathBuf], _words: &[OsString]) -> Result<ExitCode> {
+        bail!("Havre hides no file system on this system: run the tool directly")
+    }
+
     /// Runs `havre selftest`.
     fn selftest(&self, _args: &SelftestArgs) -> Result<ExitCode> {
         bail!("the self-test is for Windows; use `havre demo` to test this machine")

@@ -1,16 +1,21 @@
 //! The parts of the command line that are specific to Linux.
 
-use std::{ffi::OsString, path::Path, process::ExitCode};
+use std::{
+    ffi::OsString,
+    os::unix::process::ExitStatusExt as _,
+    path::{Path, PathBuf},
+    process::{Command, ExitCode},
+};
 
 use anyhow::{Context, Result, bail, ensure};
 use havre_linux::{
     daemon::platform::{self, features::FEATURES},
     process::{probe, watchdog},
-    storage::{descriptor_store, image},
+    storage::{descriptor_store, image, volume::uncovering::uncovered},
 };
 use havre_runtime::{terminal, volume::block::ImageOpener};
 
-use crate::{Commands, KillArgs, SelftestArgs};
+use crate::{Commands, FAILURE, KillArgs, SelftestArgs};
 
 /// Runs the command line of this process.
 pub fn main() -> ExitCode {
@@ -31,6 +36,16 @@ pub fn main() -> ExitCode {
     }
 }
 
+/// Runs a program that the administrator has named, and returns its exit code. The working directory
+/// is entered again, because another mount may be visible there now.
+pub(crate) fn run_users_program(words: &[OsString], working_directory: &Path) -> Result<ExitCode> {
+    let (program, arguments) = words.split_first().context("name a program after --")?;
+    let status = Command::new(program).args(arguments).current_dir(working_directory).status();
+    let status = status.with_context(|| format!("cannot start {}", program.display()))?;
+    let code = status.code().or(status.signal().map(|signal| 128 + signal));
+    Ok(ExitCode::from(code.and_then(|code| u8::try_from(code).ok()).unwrap_or(FAILURE)))
+}
+
 /// The Linux implementation of the commands that differ between operating systems.
 struct LinuxCommands;
 
@@ -49,6 +64,11 @@ impl Commands for LinuxCommands {
             println!("{pid} {}", terminal::line(&line));
         }
         Ok(ExitCode::SUCCESS)
+    }
+
+    fn maintain(&self, directories: &[PathBuf], words: &[OsString]) -> Result<ExitCode> {
+        let working_directory = std::env::current_dir()?;
+        uncovered(directories, || run_users_program(words, &working_directory))
     }
 
     fn selftest(&self, args: &SelftestArgs) -> Result<ExitCode> {

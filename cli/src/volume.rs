@@ -1,6 +1,8 @@
-//! `havre volume` creates, enlarges and lists the virtual disks of this node. It needs no daemon.
+//! `havre volume` creates, enlarges and lists the virtual disks of this node, and runs the tools
+//! that maintain its data disks. It needs no daemon.
 
 use std::{
+    ffi::OsString,
     fs, io,
     path::{Path, PathBuf},
     process::ExitCode,
@@ -48,6 +50,19 @@ pub(super) enum VolumeCommand {
     /// List the virtual disks of this node.
     #[command(after_help = "Example: havre volume list")]
     List(DiskArgs),
+    /// Run a tool, such as xfs_growfs, on the file systems beneath the replicated directories (Linux).
+    #[command(
+        after_help = "The module keeps running. Only the tool sees the real file systems at \
+        the usual paths, so it must not change files there. The exit code is the tool's.\n\
+        Example: havre volume maintain -m shop -- xfs_growfs /srv/shop"
+    )]
+    Maintain {
+        #[command(flatten)]
+        module: ModuleArg,
+        /// The tool and its arguments.
+        #[arg(last = true, required = true, value_name = "PROGRAM")]
+        words: Vec<OsString>,
+    },
     /// Print a disk's iSCSI URL. Its secret changes whenever the primary changes.
     #[command(after_help = "Example: qemu-img info \"$(havre volume url -m guest)\"")]
     Url(DiskArgs),
@@ -84,6 +99,9 @@ pub(super) fn run<C: Commands>(
         VolumeCommand::List(args) => {
             args.all(state_dir)?.iter().try_for_each(|disk| show(disk, state_dir))?;
         }
+        VolumeCommand::Maintain { module, words } => {
+            return commands.maintain(&replicated_directories(state_dir, module)?, words);
+        }
         VolumeCommand::Url(args) => {
             let disk = args.one(state_dir)?;
             let access = access(&disk, state_dir)?;
@@ -92,6 +110,22 @@ pub(super) fn run<C: Commands>(
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Returns the directories of the named module, or of all modules.
+fn replicated_directories(state_dir: &Path, wanted: &ModuleArg) -> Result<Vec<PathBuf>> {
+    let modules =
+        ModuleFolders::of(state_dir).active(ClusterMembership::load(state_dir)?.config())?;
+    let modules = modules
+        .into_values()
+        .filter(|it| wanted.module.as_ref().is_none_or(|name| *name == it.name));
+    let all = modules.filter_map(|it| it.config.rfs).flat_map(|rfs| rfs.directories);
+    let directories = Vec::from_iter(all.map(|config| config.dir));
+    ensure!(
+        !directories.is_empty(),
+        "no such module replicates data here: see `havre module list`"
+    );
+    Ok(directories)
 }
 
 impl DiskArgs {

@@ -143,20 +143,15 @@ pub(super) fn run_program(
         ));
     }
     let (moment, _) = block_on(freeze(&module.client, &name, &skipped, &drop))?;
-    let (program, arguments) = words.split_first().context("name a program after --")?;
     let working_directory = std::env::current_dir()?;
     // The program inherits the lock, so no refresh can begin even if this process is killed.
     rustix::io::fcntl_setfd(&module.lock, rustix::io::FdFlags::empty())?;
     let status = module.data(&skipped).with_frozen_copy(moment.token, || {
-        // The working directory is entered again, because it may lie in the live data.
-        let status = Command::new(program).args(arguments).current_dir(&working_directory).status();
-        status.with_context(|| format!("cannot start {}", program.display()))
+        crate::linux::run_users_program(words, &working_directory)
     });
     // The program may have left a child behind.
     module.lock.unlock()?;
-    let status = status?;
-    let code = status.code().or(status.signal().map(|signal| 128 + signal));
-    Ok(ExitCode::from(code.and_then(|code| u8::try_from(code).ok()).unwrap_or(FAILURE)))
+    status
 }
 
 impl LockedModule {

@@ -37,6 +37,7 @@ pub mod testkit;
 mod tests;
 mod thread;
 mod trust;
+pub mod uncovering;
 pub mod unnamed;
 pub mod uring;
 mod usable;

@@ -31,19 +31,14 @@ use havre_replication::{
 use havre_runtime::volume::{block::IMAGE_NAME, frozen::restoring};
 use rustix::{
     fs::StatVfsMountFlags,
-    mount::{
-        MountPropagationFlags, MoveMountFlags, OpenTreeFlags, UnmountFlags, mount_change,
-        move_mount, open_tree, unmount,
-    },
-    thread::UnshareFlags,
+    mount::{MountPropagationFlags, MoveMountFlags, OpenTreeFlags, move_mount, open_tree},
 };
 
 use super::{
     fs::{descriptor, handle, root_handle},
-    readonly,
     restrict::restrict,
+    uncovering::uncovered,
 };
-use crate::{fuse, process::namespace};
 
 /// The replicated directories that take part in a backup or a restore.
 #[derive(Debug)]
@@ -110,7 +105,7 @@ impl BackedUpData<'_> {
         token: u64,
         job: impl FnOnce() -> Result<T> + Send,
     ) -> Result<T> {
-        self.uncovered(|| {
+        uncovered(&self.directories, || {
             let mut views = Vec::new();
             for directory in &self.directories {
                 let place = || format!("cannot show the frozen copy at {}", directory.display());
@@ -155,7 +150,7 @@ impl BackedUpData<'_> {
 
     /// Returns when the frozen copy was completed. Fails if there is no complete frozen copy.
     pub fn frozen_time(&self) -> Result<SystemTime> {
-        self.uncovered(|| {
+        uncovered(&self.directories, || {
             let token = |directory: &PathBuf| folder::token_of(&*root_handle(directory).ok()?);
             let tokens = Vec::from_iter(self.directories.iter().map(token));
             let is_complete = tokens.iter().all(|token| token.is_some() && *token == tokens[0]);
@@ -163,27 +158,6 @@ impl BackedUpData<'_> {
             let first = first.context("this node has no complete frozen copy")?;
             let time = folder::completed_at(&*root_handle(first)?)?;
             Ok(SystemTime::UNIX_EPOCH + Duration::new(time.seconds.try_into()?, time.nanoseconds))
-        })
-    }
-
-    /// Runs `job` on a thread that sees the backing directories instead of Havre's mounts.
-    fn uncovered<T: Send>(&self, job: impl FnOnce() -> Result<T> + Send) -> Result<T> {
-        let mut covered = Vec::new();
-        for directory in &self.directories {
-            let is_served =
-                fuse::mounted_at(directory)?.is_some_and(|it| fuse::is_replicated(&it.kind));
-            covered.extend((is_served || readonly::is_covered(directory)?).then_some(directory));
-        }
-        namespace::on_own_thread(|| {
-            namespace::unshare(UnshareFlags::FS | UnshareFlags::NEWNS)
-                .context("cannot create a mount namespace: run the command as root")?;
-            // A failover must not change what the job sees.
-            mount_change("/", MountPropagationFlags::PRIVATE | MountPropagationFlags::REC)?;
-            for directory in covered {
-                unmount(directory.canonicalize()?, UnmountFlags::DETACH)
-                    .with_context(|| format!("cannot look beneath {}", directory.display()))?;
-            }
-            job()
         })
     }
 
