@@ -51,9 +51,9 @@ pub(crate) fn postgresql() -> PostgreSql {
 /// Stops the test unless QEMU's disk tools are installed with the driver for `iscsi://` URLs.
 pub(crate) fn qemu_iscsi() {
     programs(&["qemu-img", "qemu-io"]);
-    // The URL names no host, so QEMU makes no connection. A missing driver is detected anyway,
-    // because QEMU loads the driver before it parses the URL.
-    let output = Command::new("qemu-img").args(["info", "iscsi://"]).output().expect("it starts");
-    let lacks_driver = String::from_utf8_lossy(&output.stderr).contains("Unknown protocol");
-    that(!lacks_driver, "QEMU's iSCSI driver (qemu-block-extra)");
+    // No host is named, so QEMU makes no connection. Only the driver knows which options it lacks,
+    // whereas the message for a missing driver differs between versions.
+    let output = Command::new("qemu-img").args(["info", "--image-opts", "driver=iscsi"]).output();
+    let has_driver = output.is_ok_and(|it| String::from_utf8_lossy(&it.stderr).contains("portal"));
+    that(has_driver, "QEMU's iSCSI driver (qemu-block-extra)");
 }
