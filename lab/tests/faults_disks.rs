@@ -44,3 +44,19 @@ fn an_idle_secondary_whose_records_cannot_be_written_leaves_the_pair_until_they_
     left.expect("the primary continues without that secondary");
     pair.wait_until_whole(LIMIT).expect("it returns");
 }
+
+#[test]
+fn a_maintenance_tool_sees_the_real_file_system_while_the_pair_runs() {
+    need::disks();
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let mut pair = pair_with(directory.path(), Disks::One, "start_prim", "exit 0");
+    pair.start_all().expect("the pair starts");
+    let data = directory.path().join("disk/data").display().to_string();
+    for node in [0, 1] {
+        let words = ["volume", "maintain", "--", "findmnt", "-rno", "FSTYPE,OPTIONS", "-T", &data];
+        let shown = pair.cluster.havre(node, &words).expect("the tool runs");
+        assert!(shown.starts_with("ext4 rw"), "{shown}");
+        pair.cluster.havre(node, &["volume", "maintain", "--", "false"]).expect_err("it fails");
+    }
+    assert_eq!(pair.wait_until_whole(LIMIT).expect("both serve"), 0);
+}

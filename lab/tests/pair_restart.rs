@@ -4,6 +4,8 @@
 //!
 //! The tests need root, and two of them need systemd.
 
+mod blocked;
+
 use std::{
     fs,
     net::SocketAddr,
@@ -18,7 +20,7 @@ use havre_lab::{
     ledger,
     machines::{
         cluster::{Cluster, ClusterSpec, ModuleSpec},
-        pair::{LaboratoryPair, MODULE},
+        pair::{LaboratoryPair, MODULE, PairSpec},
     },
 };
 
@@ -42,11 +44,16 @@ struct PairUnderLoad {
 
 impl PairUnderLoad {
     fn start() -> Self {
+        Self::start_with(|_| {})
+    }
+
+    fn start_with(adjust: impl FnOnce(&mut PairSpec)) -> Self {
         need::root();
         let program = program();
         let directory = tempfile::tempdir().expect("a temporary directory");
         let mut spec = spec(directory.path(), program).expect("a new directory");
         spec.timeout = TIMEOUT;
+        adjust(&mut spec);
         let replicated = spec.replicated.clone().expect("the demo replicates a directory");
         let mut pair =
             LaboratoryPair::build(directory.path(), program, spec).expect("root may build it");

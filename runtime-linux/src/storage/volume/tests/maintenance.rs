@@ -1,0 +1,71 @@
+//! Tests a data path beside a chroot, and the cost of `sync` after a backup.
+
+use std::os::fd::AsFd as _;
+
+use havre_runtime::volume::syncfs_is_barrier;
+use rustix::mm::{MapFlags, ProtFlags};
+
+use super::{own_files::succeeds, *};
+use crate::storage::volume::fs::magic_path;
+
+#[test]
+fn the_system_mounts_of_a_chroot_are_shown_and_keep_the_pair_in_sync() {
+    need::root();
+    let mut pair = Pair::new(BarrierAcknowledgement::Received, WriteMode::Back);
+    let (dir, host) = (pair.source.dir.clone(), tempdir().expect("tempdir"));
+    let devices =
+        "mkdir dev; mount --make-shared -t tmpfs t dev; mkdir dev/pts; mount -t devpts t dev/pts";
+    assert!(succeeds(0, host.path(), devices));
+    assert!(succeeds(0, &dir, "mkdir proc dev; mount -t proc proc proc"));
+    pair.source.boot();
+    pair.serve();
+    let bind = format!("test -e proc/version; mount --rbind {}/dev dev", host.path().display());
+    assert!(succeeds(0, &dir, &bind));
+    pair.admit(false);
+    pair.follow();
+    pair.in_sync();
+    pair.source.ask_ok(VolumeRequest::Close { clean: true });
+    assert!(succeeds(0, &dir, "umount proc"));
+    assert!(succeeds(0, host.path(), "umount dev/pts dev"), "the host keeps its own mounts");
+}
+
+#[test]
+fn syncfs_skips_the_files_that_were_only_read_and_finds_every_write_among_them() {
+    const FILES: usize = 1000;
+    need::root();
+    need::that(syncfs_is_barrier(), "Linux 6.18");
+    let mut pair = Pair::new(BarrierAcknowledgement::Received, WriteMode::Back);
+    let dir = pair.source.dir.clone();
+    assert!(succeeds(
+        0,
+        &dir,
+        &format!("seq {FILES} | xargs truncate -s 1; touch -d 2020-01-01 *")
+    ));
+    let backing = File::open(&dir).expect("open");
+    pair.source.boot();
+    pair.serve();
+    assert!(succeeds(0, &dir, "cat * >/dev/null"));
+    let open = |name| File::options().read(true).write(true).open(dir.join(name)).expect("open");
+    let (written, mapped) = (open("1"), open("2"));
+    // SAFETY: the mapping is new, and stays until the test's process ends.
+    let byte = unsafe {
+        rustix::mm::mmap(std::ptr::null_mut(), 1, ProtFlags::WRITE, MapFlags::SHARED, &mapped, 0)
+    };
+    // Each reply to a request is a system call that writes.
+    let write_calls = || -> usize {
+        let text = fs::read_to_string("/proc/self/io").unwrap_or_default();
+        let count = text.lines().find_map(|line| line.strip_prefix("syscw: ")?.parse().ok());
+        count.unwrap_or_else(|| need::missing("I/O accounting"))
+    };
+    let before = write_calls();
+    for value in 1..=3 {
+        written.write_all_at(&[value], 0).expect("write");
+        // SAFETY: the byte lies within the mapping and the file.
+        unsafe { byte.expect("mmap").cast::<u8>().write_volatile(value) };
+        rustix::fs::syncfs(&written).expect("syncfs");
+        for name in [b"1", b"2"] {
+            assert_eq!(fs::read(magic_path(backing.as_fd(), name)).expect("read"), [value]);
+        }
+    }
+    assert!(write_calls() - before < FILES);
+}

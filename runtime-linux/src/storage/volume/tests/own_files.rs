@@ -1,0 +1,99 @@
+//! Tests that Havre's own files are out of the reach of the application and of the directory's owner.
+
+use std::{
+    os::unix::{fs::MetadataExt as _, process::CommandExt as _},
+    process::Command,
+};
+
+use super::*;
+use crate::storage::volume::{backup::StagingFolder, fs::open_root};
+
+const OWNER: u32 = 1234;
+
+pub(super) fn succeeds(user: u32, directory: &Path, script: &str) -> bool {
+    let mut shell = Command::new("sh");
+    shell.args(["-ec", &format!("cd {}; {script}", directory.display())]).uid(user).gid(user);
+    shell.status().expect("a shell").success()
+}
+
+/// Returns a source that has run once, and that has the file `kept` in its quarantine.
+fn stopped() -> Pair {
+    need::root();
+    let mut pair = Pair::new(BarrierAcknowledgement::Received, WriteMode::Back);
+    pair.source.boot();
+    pair.serve();
+    pair.source.ask_ok(VolumeRequest::Close { clean: true });
+    let script = "chown 1234 .; mkdir -p .havre/diverged/g; echo 1 >.havre/diverged/g/kept";
+    assert!(succeeds(0, &pair.source.dir, script));
+    pair
+}
+
+#[test]
+fn the_mount_hides_the_folder_and_lets_root_change_only_the_quarantine() {
+    let mut pair = stopped();
+    pair.serve();
+    let dir = &pair.source.dir;
+    for user in [OWNER, 0] {
+        let tools = "test -z \"$(ls -A)\"; touch f; chown -R 1234 .; tar -c . >/dev/null; \
+            find . -mindepth 1 -delete";
+        assert!(succeeds(user, dir, tools));
+        for change in [
+            "mv .havre x",
+            "chmod 777 .havre",
+            "rm -f .havre/label",
+            ": >.havre/label",
+            "ln .havre/label x",
+            "mkdir .havre/restore",
+            "mv .havre/diverged/g/kept .havre/label",
+        ] {
+            assert!(!succeeds(user, dir, change), "{change}");
+        }
+    }
+    let manual = "cat .havre/label; mv .havre/diverged/g/kept .; \
+        rm -r .havre/diverged";
+    assert!(succeeds(0, dir, manual));
+}
+
+#[test]
+fn a_folder_that_was_renamed_replaced_or_given_away_is_taken_back() {
+    for (user, change) in [
+        (OWNER, "mv .havre x"),
+        (OWNER, "mv .havre x; ln -s x .havre"),
+        (OWNER, "mv .havre x; mkdir -m 700 .havre; echo havre- >.havre/label"),
+        (0, "chown -R 1234 .; ln -s /nowhere .havre/unnamed"),
+        (0, "chmod -R a+rwX ."),
+    ] {
+        let mut pair = stopped();
+        assert!(succeeds(user, &pair.source.dir, change));
+        assert_eq!(pair.source.ask(VolumeRequest::Prepare), Outcome::Done, "{change}");
+        let own = fs::symlink_metadata(pair.source.path(".havre")).expect("it is back");
+        assert_eq!((own.uid(), own.mode() & 0o777), (0, 0o700), "{change}");
+        assert!(pair.source.path(".havre/diverged/g/kept").exists(), "{change}");
+        assert!(!pair.source.path(".havre/unnamed").is_symlink(), "{change}");
+    }
+}
+
+#[test]
+fn a_label_that_is_removed_beneath_the_mount_is_written_again() {
+    let mut pair = stopped();
+    let backing = open_root(&pair.source.dir).expect("open");
+    pair.serve();
+    rustix::fs::unlinkat(backing, ".havre/label", rustix::fs::AtFlags::empty()).expect("unlink");
+    pair.source.ask_ok(VolumeRequest::Close { clean: true });
+    pair.source.ask_ok(VolumeRequest::Prepare);
+}
+
+#[test]
+fn the_owner_cannot_redirect_a_staging_folder_or_the_directory_itself() {
+    let (pair, outside) = (stopped(), tempdir().expect("tempdir"));
+    let (dir, place) = (&pair.source.dir, outside.path().display());
+    let redirect = format!("n=$(echo .havre-*); mv $n x; mkdir $n; ln -s {place} $n/restore");
+    let _ = StagingFolder::fill(dir, |staging| {
+        assert!(succeeds(OWNER, dir, &redirect));
+        assert!(succeeds(0, &staging.path()?, "touch unpacked"));
+        Ok(())
+    });
+    assert!(dir.join("unpacked").exists() && !outside.path().join("unpacked").exists());
+    assert!(succeeds(OWNER, dir, &format!("ln -s {place} foreign; mkdir own; ln -s own link")));
+    assert!(open_root(&dir.join("foreign")).is_err() && open_root(&dir.join("link")).is_ok());
+}
