@@ -22,7 +22,7 @@ use havre_replication::{
         refresh::{CopyRefresh, HOLD_MAX, LiveData, RefreshStep},
         restore::{RestoreMark, restore},
     },
-    fs::{Handle, OpenFor},
+    fs::Handle,
 };
 
 use super::{FileFault, FilePair, FileRunTally, node::FileNode};
