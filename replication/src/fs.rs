@@ -223,6 +223,21 @@ pub fn set_xattrs(dir: &dyn FileHandle, name: &[u8], wanted: &Xattrs) -> io::Res
     for (key, _) in have.iter().filter(|(key, _)| wanted.iter().all(|(other, _)| other != key)) {
         dir.remove_xattr(name, key)?;
     }
-    let mut missing = wanted.iter().filter(|pair| !have.contains(pair));
-    missing.try_for_each(|(key, value)| dir.set_xattr(name, key, value))
+    // The attributes of an entry share a limited space, so those that shrink come first.
+    let old_len = |key: &[u8]| have.iter().find(|it| it.0 == *key).map_or(0, |it| it.1.len());
+    let mut missing = Vec::from_iter(wanted.iter().filter(|pair| !have.contains(pair)));
+    missing.sort_by_key(|(key, value)| value.len() >= old_len(key));
+    let set = |(key, value): &(Vec<u8>, Vec<u8>)| dir.set_xattr(name, key, value);
+    match missing.into_iter().try_for_each(set) {
+        Err(error) if error.kind() == ErrorKind::StorageFull => {}
+        done => return done,
+    }
+    // ext4 divides them between the inode and one block, and never moves one to make room. Begin
+    // again with the largest. The attributes that control access stay in place meanwhile.
+    let mut all = Vec::from_iter(wanted);
+    all.sort_by_key(|(key, value)| std::cmp::Reverse(key.len() + value.len()));
+    for (key, _) in all.iter().filter(|(key, _)| key.starts_with(b"user.")) {
+        dir.remove_xattr(name, key)?;
+    }
+    all.into_iter().try_for_each(set)
 }
