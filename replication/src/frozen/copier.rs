@@ -85,6 +85,7 @@ impl TreeCopier {
     pub(super) fn copy_all(&mut self, top: &[u8], progress: CopyProgress<'_>) -> io::Result<()> {
         self.begin_pass(1, WHOLE_SYNC_BYTES);
         self.names.clear();
+        self.prune(Location::new(0, top), true, progress)?;
         self.copy_tree(Location::new(0, top), progress)
     }
 
@@ -98,6 +99,9 @@ impl TreeCopier {
         // Attributes come last, because new entries change the time of their directory.
         let (last, first): (Vec<_>, Vec<_>) =
             changes.named.into_iter().partition(|(_, it)| *it == EntryChanges::Attributes);
+        for (path, changes) in &first {
+            self.prune(Location::new(0, &path[..]), *changes == EntryChanges::Whole, progress)?;
+        }
         for (path, changes) in first.into_iter().chain(last) {
             match changes {
                 EntryChanges::Whole => self.copy_tree(Location::new(0, path), progress)?,
@@ -184,6 +188,37 @@ impl TreeCopier {
             result.is_ok()
         })?;
         result
+    }
+
+    /// Removes and truncates what `from` no longer has, so that the copying finds that space free.
+    fn prune(
+        &mut self,
+        top: Location,
+        is_deep: bool,
+        progress: CopyProgress<'_>,
+    ) -> io::Result<()> {
+        let mut due = vec![top];
+        while let Some(place) = due.pop() {
+            let Some((directory, name)) = found(self.to.entry(&place))? else { continue };
+            let Some(present) = found(directory.status(name))? else { continue };
+            if self.to.excludes_as(&place, || present.kind == InodeKind::Directory) {
+                continue;
+            }
+            let original = found(self.from.entry(&place).and_then(|(it, name)| it.status(name)))?;
+            match (original.filter(|it| it.kind == present.kind), present.kind) {
+                (None, _) => drop(self.remove((&*directory, name), &place)?),
+                (Some(_), InodeKind::Directory) if is_deep => {
+                    progress(0)?;
+                    let entries = self.to.directory(&place)?.entries()?;
+                    due.extend(entries.iter().map(|(name, _)| place.join(name)));
+                }
+                (Some(it), InodeKind::File) if it.size < present.size && !present.is_linked() => {
+                    directory.open(name, OpenFor::Writing)?.set_len(it.size)?;
+                }
+                _ => {}
+            }
+        }
+        Ok(())
     }
 
     fn copy_tree(&mut self, top: Location, progress: CopyProgress<'_>) -> io::Result<()> {
