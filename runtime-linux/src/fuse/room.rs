@@ -13,7 +13,7 @@ use std::os::fd::AsFd;
 use rustix::{
     io::Errno,
     process::Uid,
-    thread::{CapabilitySet, capabilities, set_capabilities, set_thread_res_uid},
+    thread::{CapabilitySet, CapabilitySets, capabilities, set_capabilities, set_thread_res_uid},
 };
 
 /// If ordinary users have fewer free bytes than this, writes are made as the owner of the file.
@@ -74,10 +74,12 @@ pub(super) fn as_owner<T>(file: impl AsFd, act: impl FnOnce() -> T) -> Result<T,
     // afterwards.
     let before = capabilities(None)?;
     set_thread_res_uid(None, owner, None)?;
-    let done = act();
+    // Without `CAP_FSETID`, a write would clear the set-id bits here but not on the peer.
+    let effective = before.effective & CapabilitySet::FSETID;
+    let done = set_capabilities(None, CapabilitySets { effective, ..before }).map(|()| act());
     set_thread_res_uid(None, Uid::ROOT, None).expect("root is still its real user id");
     set_capabilities(None, before).expect("they are still permitted");
-    Ok(done)
+    done
 }
 
 /// Sets whether users' quotas apply to this thread's writes.
@@ -120,7 +122,7 @@ mod tests {
         std::os::unix::fs::fchown(&file, Some(1234), None).expect("chown");
         let rights = || {
             let sets = capabilities(None).expect("own capabilities");
-            (rustix::process::geteuid().as_raw(), sets.effective.is_empty())
+            (rustix::process::geteuid().as_raw(), sets.effective == CapabilitySet::FSETID)
         };
         let resource = || {
             let sets = capabilities(None).expect("own capabilities");
