@@ -90,7 +90,7 @@ impl fmt::Display for Impediment {
                  system freeze or a virus scanner is blocking access"
             ),
             Self::DiskFull { place } => {
-                write!(f, "the data disk is full ({place}): delete files there, or enlarge it")
+                write!(f, "the data disk is full ({place}): free up space on it, or enlarge it")
             }
             Self::CommitsHeld => f.write_str("commits are waiting for the other node"),
             Self::CannotGoOnAlone => f.write_str(

@@ -9,8 +9,8 @@ use crate::{
     mutant::{self, Mutant},
     rules::RuleAction,
     status::{
-        CommandRefusal, MirrorSafeguards, ModuleStatus, PeerStatus, Phase, ReasonCode, State,
-        WaitReason,
+        CommandRefusal, Impediment, MirrorSafeguards, ModuleStatus, PeerStatus, Phase, ReasonCode,
+        State, WaitReason,
     },
 };
 
@@ -146,7 +146,15 @@ impl<'a> Member<'a> {
     /// Returns the problem that this node has detected in its disks or in replication, if any.
     pub(super) fn impeded(&self) -> Option<VerdictCause> {
         let impediment = self.safeguards()?.impediment.clone()?;
-        let cause = VerdictCause::Impeded { node: self.name(), impediment };
+        let is_catching_up = self.shown == Some((State::Second, Phase::Transient));
+        let problem = self.status().filter(|_| is_catching_up).and_then(|it| it.problem.clone());
+        let cause = match (impediment, problem) {
+            // The error of a resync names the file, and has a remedy that suits a read-only copy.
+            (Impediment::DiskFull { .. }, Some(problem)) => {
+                VerdictCause::Trouble { node: self.name(), problem }
+            }
+            (impediment, _) => VerdictCause::Impeded { node: self.name(), impediment },
+        };
         (!mutant::active(Mutant::VerdictIgnoresStorage)).then_some(cause)
     }
 
