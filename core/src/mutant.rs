@@ -165,6 +165,18 @@ mutants! {
     FileVerifyTrustsRacyRead,
     /// A verification does not compare hard links.
     FileVerifyIgnoresLinks,
+    /// A resync copies before it has removed and shrunk what the primary no longer has.
+    FileCopiedBeforePruning,
+    /// The space that the application frees during a pass is freed only by the next pass.
+    FileFreedSpaceIgnored,
+    /// A resync writes zeros where the primary has a small hole.
+    FileHolesFilled,
+    /// A failed call counts as having changed nothing.
+    FileFailureChangesNothing,
+    /// A resync of a region leaves the capabilities that the primary's file has lost.
+    FileCapabilityStays,
+    /// The secondary closes a deleted file only with the next change.
+    FileClosedWithNextChange,
     /// Without a witness, a secondary takes over from a primary that has not recorded the resync.
     TakesOverUnrecorded,
     /// A secondary reconnects because of a heartbeat that predates the primary's record.

@@ -23,6 +23,8 @@
 //! | [`files::links`] | finds the other names of a file with several hard links |
 //! | [`files::encoder`] | converts an operation into the changes that the secondary receives |
 //! | [`files::apply`] | applies those changes on the secondary |
+//! | [`files::outcome`] | decides what a failed call counts as |
+//! | [`files::surplus`] | lists where a resync can free space on the secondary |
 //! | [`files::resync`] | makes the dirty regions equal on both nodes |
 //! | [`files::quarantine`] | saves the files that a resync would destroy |
 //! | [`verify`] | compares the two copies while the application runs |
@@ -41,6 +43,8 @@
 //! | Is a name excluded from replication? | `files/exclusions.rs` | `contains` |
 //! | What does the secondary apply to a directory? | `files/apply.rs` | `perform` |
 //! | What does the secondary apply to a disk? | `blocks/target.rs` | `take` |
+//! | May a failed call have changed something? | `files/outcome.rs` | `of_failed_call` |
+//! | What does a resync free before it copies? | `files/resync/source/pruning.rs` | `prune` |
 //! | What does a resync copy of a directory? | `files/resync/source.rs` | `copy` |
 //! | What does a resync copy of a disk? | `blocks/source/copying.rs` | `next_read` |
 //! | What must a refresh of the frozen copy visit? | `frozen/tracking.rs` | `try_note` |

@@ -35,6 +35,7 @@ mod buffers;
 mod change_times;
 mod descriptors;
 mod device;
+mod failure;
 pub mod intercept;
 mod keeper;
 mod kept_back;
@@ -463,10 +464,7 @@ impl ServedFiles {
         outcome: Result<ActionOutcome, Errno>,
     ) -> AppliedOperation {
         self.unapplied.remove(operation.ticket);
-        let partly = matches!(operation.action, FileAction::SetAttributes { .. });
-        if outcome.is_err() && !partly {
-            operation.changes.clear();
-        }
+        let effect = operation.conclude(outcome.as_ref().err().copied());
         match operation.action {
             // Record that the backing file's mtime has changed, because the kernel may not report
             // it. No report follows a write that fails for lack of space. Nor does one follow a
@@ -485,12 +483,12 @@ impl ServedFiles {
             }
             _ => {}
         }
-        AppliedOperation { operation, outcome }
+        AppliedOperation { operation, outcome, effect }
     }
 
     /// Sends the reply, which unblocks the application.
     pub fn reply(&mut self, applied: AppliedOperation) {
-        let AppliedOperation { operation, outcome } = applied;
+        let AppliedOperation { operation, outcome, effect } = applied;
         let outcome = match outcome {
             Ok(ActionOutcome::Partly(error)) => Err(error),
             other => other,
@@ -503,10 +501,10 @@ impl ServedFiles {
             self.notices.send(Notice::AnswerWrite { unique, written: *written as u32, stale });
             return self.recycle(operation.buffer);
         }
-        if let (Err(_), FileAction::Write { node, cached: true, .. }, Some(bytes)) =
-            (&outcome, &operation.action, operation.range())
+        if let Err(error) = outcome
+            && self.expire_after_failure(&operation, effect, error)
         {
-            self.notices.send(Notice::Refused { stale: (*node, bytes.clone()) });
+            return self.recycle(operation.buffer);
         }
         let result = outcome.map(|outcome| match outcome {
             ActionOutcome::Done | ActionOutcome::Partly(_) => {}

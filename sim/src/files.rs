@@ -2,11 +2,12 @@
 //! systems.
 //!
 //! A [`script::FileScript`] lists the application's file operations and the faults of the mirror
-//! pair. Two invariants are checked after each step:
+//! pair. Three invariants are checked after each step:
 //!
 //! 1. Copies that are in sync are equal.
 //! 2. A resync would make the copies equal, even if it copied only the items that are durably
 //!    marked as dirty.
+//! 3. That resync would need no more space on the secondary than its result does.
 //!
 //! [`search`] enumerates scripts or generates them at random.
 

@@ -109,6 +109,16 @@ fn each_planted_bug_of_the_frozen_copy_is_found_by_a_seed() {
     }
 }
 
+#[test]
+fn a_peer_that_cannot_prune_gets_equal_copies_and_known_removals_first() {
+    let recorder = "checkpoint; disk-full; away; create c; write c 0; remove d/a; resync";
+    for script in (1..=20).map(drawn).chain([recorder.parse().expect("a script")]) {
+        let options =
+            FileRunOptions { protocol: 5, judges_every_step: false, ..Default::default() };
+        assert_eq!(run(&script, options).err(), None, "{script}");
+    }
+}
+
 /// A peer with protocol version 2 cannot preserve hard links, so these scripts use no hard links.
 #[test]
 fn a_peer_with_an_older_protocol_gets_equal_copies_of_files_without_hard_links() {

@@ -20,6 +20,8 @@
 //! Messages from the peer are validated in the same way as replicated changes, so that no path can
 //! lead outside the replicated directory.
 
+use std::ops::Range;
+
 use serde::{Deserialize, Serialize};
 
 use super::record::{FileTime, LINK_BYTES_MAX, Location, NAME_BYTES_MAX, RecordError, fits};
@@ -92,6 +94,42 @@ pub struct ListedEntry {
     pub attributes: ComparedAttributes,
     /// The digest of all the entry's extended attributes.
     pub xattrs: Digest,
+}
+
+/// The space that a regular file occupies on the source.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FileFootprint {
+    pub size: u64,
+    pub allocated: u64,
+    pub links: u32,
+}
+
+/// An entry in [`ResyncStep::Outline`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OutlinedEntry {
+    #[serde(with = "crate::replication::record::bytes")]
+    pub name: Vec<u8>,
+    pub kind: OutlinedKind,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum OutlinedKind {
+    Directory,
+    File(FileFootprint),
+    Other { links: u32 },
+}
+
+/// The content of [`ResyncStep::Shrink`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ShrunkFile {
+    pub file: Location,
+    /// The file's other names on the source.
+    pub others: Vec<Location>,
+    pub footprint: FileFootprint,
+    pub holes: Vec<Range<u64>>,
+    /// Whether the target may remove the name if its hard links are wrong. The source then promises
+    /// to compare the name later in this resync.
+    pub may_unlink: bool,
 }
 
 /// One command from the source to the target during a resync.
@@ -175,6 +213,23 @@ pub enum ResyncStep {
     /// Like `Compare`, but for a hard-linked file. `Link` must already have been sent for this
     /// name.
     CompareLinked { file: Location, size: u64, index: u32, digests: Vec<Digest> },
+    /// Like `List`, but only removes entries: those that are not listed or are of another kind. The
+    /// reply asks for the `Entries` of each directory that the target has, and for the `Content` of
+    /// each file that may shrink. If either copy has hard links, it asks for a `Comparison`.
+    ///
+    /// `Outline`, `Shrink` and `Vacate` were added in version 6 of the stream. They *prune* the
+    /// target's copy: they free space, and never use any.
+    Outline {
+        directory: Location,
+        #[serde(with = "crate::replication::record::bytes")]
+        after: Vec<u8>,
+        ends: bool,
+        entries: Vec<OutlinedEntry>,
+    },
+    /// Frees the parts of a file that are holes on the source or lie beyond its end there.
+    Shrink(ShrunkFile),
+    /// Like `Remove`, but leaves the directories, which the source may be in the middle of copying.
+    Vacate { at: Location },
 }
 
 /// The target's reply to a step.
@@ -283,6 +338,7 @@ impl ResyncStep {
             self,
             Self::List { .. }
                 | Self::Inspect { .. }
+                | Self::Outline { .. }
                 | Self::Compare { .. }
                 | Self::Link { .. }
                 | Self::CompareLinked { .. }
@@ -306,6 +362,19 @@ impl ResyncStep {
                 }
                 entries.iter().try_for_each(|entry| entry.check(true))?;
             }
+            Self::Outline { entries, .. } => {
+                if !entries.is_sorted_by(|one, next| one.name < next.name) {
+                    return Err(RecordError::Range { field: "entries" });
+                }
+                entries.iter().try_for_each(|entry| check_name(&entry.name, true))?;
+            }
+            Self::Shrink(ShrunkFile { others, footprint, holes, .. }) => {
+                others.iter().try_for_each(Location::check)?;
+                check_range(footprint.size, 0)?;
+                if holes.iter().any(|hole| hole.is_empty() || hole.end > footprint.size) {
+                    return Err(RecordError::Range { field: "holes" });
+                }
+            }
             Self::Inspect { entry, .. } | Self::Link { entry, .. } => entry.check(false)?,
             Self::Names { names, .. } => names.iter().try_for_each(Location::check)?,
             Self::Zero { len, .. } if *len > REGION_BYTES => {
@@ -326,6 +395,7 @@ impl ResyncStep {
             | Self::Linked { .. }
             | Self::Create { .. }
             | Self::Remove { .. }
+            | Self::Vacate { .. }
             | Self::Xattrs { .. } => {}
         }
         Ok(step)
@@ -334,15 +404,19 @@ impl ResyncStep {
     pub const fn places(&self) -> [Option<&Location>; 2] {
         match self {
             Self::Renamed { from, to } | Self::Linked { from, to } => [Some(from), Some(to)],
-            Self::List { directory, .. } => [Some(directory), None],
+            Self::List { directory, .. } | Self::Outline { directory, .. } => {
+                [Some(directory), None]
+            }
             Self::Inspect { at, .. }
             | Self::Xattrs { at }
             | Self::Remove { at }
+            | Self::Vacate { at }
             | Self::Link { at, .. } => [Some(at), None],
             Self::Names { .. } => [None, None],
             Self::Compare { file, .. }
             | Self::CompareLinked { file, .. }
             | Self::Create { file }
+            | Self::Shrink(ShrunkFile { file, .. })
             | Self::Write { file, .. }
             | Self::Zero { file, .. }
             | Self::Finish { file, .. } => [Some(file), None],
@@ -374,16 +448,7 @@ impl ListedEntry {
     }
 
     fn check(&self, named: bool) -> Result<(), RecordError> {
-        let name = &self.name;
-        let good = name.len() <= NAME_BYTES_MAX
-            && !name.contains(&b'/')
-            && !name.contains(&0)
-            && name != b"."
-            && name != b".."
-            && name.is_empty() != named;
-        if !good {
-            return Err(RecordError::Range { field: "name" });
-        }
+        check_name(&self.name, named)?;
         self.attributes.check()?;
         match &self.kind {
             EntryKind::File { size, .. } => check_range(*size, 0),
@@ -404,6 +469,16 @@ impl ComparedAttributes {
         }
         Ok(())
     }
+}
+
+fn check_name(name: &[u8], named: bool) -> Result<(), RecordError> {
+    let good = name.len() <= NAME_BYTES_MAX
+        && !name.contains(&b'/')
+        && !name.contains(&0)
+        && name != b"."
+        && name != b".."
+        && name.is_empty() != named;
+    if good { Ok(()) } else { Err(RecordError::Range { field: "name" }) }
 }
 
 fn check_range(offset: u64, len: u64) -> Result<(), RecordError> {

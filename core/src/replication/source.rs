@@ -434,6 +434,11 @@ impl Machine for ReplicationSource {
                     self.ship_element(StreamElement::Verify(body), now, out);
                 }
             }
+            SourceInput::FilesClosed(change) => {
+                if self.synchronised().is_some() {
+                    self.ship_element(StreamElement::Change { change, sync: false }, now, out);
+                }
+            }
             SourceInput::Part => self.part(now, out),
             SourceInput::Peer(input) => self.peer(now, input, out),
             SourceInput::Resync(input) => self.resync_input(now, input, out),

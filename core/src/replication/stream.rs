@@ -39,7 +39,7 @@ use crate::{
 /// The newest version of the stream that this release supports. Version 1 limits paths to
 /// [`PATH_BYTES_MAX_BEFORE`](super::record::PATH_BYTES_MAX_BEFORE). Later versions allow longer
 /// paths.
-pub const STREAM_PROTOCOL: u16 = 5;
+pub const STREAM_PROTOCOL: u16 = 6;
 /// The first version that has [`ToSource::SizesWanted`] and [`ToTarget::Sizes`].
 pub const STREAM_PROTOCOL_SIZES: u16 = 3;
 /// The first version that has [`ToTarget::Marked`].
@@ -50,6 +50,8 @@ pub const STREAM_PROTOCOL_LINKS: u16 = 4;
 pub const STREAM_PROTOCOL_HOLES: u16 = 4;
 /// The first version that has [`StreamElement::Verify`] and [`ToSource::Verified`].
 pub const STREAM_PROTOCOL_VERIFY: u16 = 5;
+/// The first version that has the resync steps `Outline`, `Shrink` and `Vacate`.
+pub const STREAM_PROTOCOL_PRUNING: u16 = 6;
 /// The oldest version of the stream that this release supports.
 pub const STREAM_PROTOCOL_OLDEST: u16 = 1;
 /// The maximum size of a frame's header.

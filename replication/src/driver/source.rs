@@ -9,8 +9,8 @@ use havre_core::{
     replication::{
         intent::{BatchId, DirtyRegionId},
         source::{
-            PeerInput, ReplicationSource, RequestDisposition, RequestTicket, SourceAction,
-            SourceCommand, SourceInput,
+            ApplyOutcome, PeerInput, ReplicationSource, RequestDisposition, RequestTicket,
+            SourceAction, SourceCommand, SourceInput,
         },
         stream::{ItemKey, ToSource, ToTarget, in_messages},
     },
@@ -195,6 +195,16 @@ pub trait SourceDriver {
         }
         self.feed(SourceInput::Marked { dirty_regions: Vec::new(), reason });
         self.link().disconnect();
+    }
+
+    /// Reports how a change was applied. If its effect is unknown, the stream cannot carry it. A
+    /// resync that is running continues, because its next pass compares the change's regions.
+    fn report_applied(&mut self, ticket: RequestTicket, applied: ApplyOutcome) {
+        let is_lost = applied == ApplyOutcome::Unsure && self.state().machine.ships();
+        self.feed(SourceInput::Applied { ticket, applied });
+        if is_lost {
+            self.give_up_stream("an operation failed halfway".into());
+        }
     }
 
     /// Handles a message from the target.

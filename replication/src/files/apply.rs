@@ -6,7 +6,7 @@
 //! diverged, so the change fails.
 
 use std::{
-    collections::HashMap,
+    collections::{HashMap, HashSet},
     fmt,
     io::{self, ErrorKind},
     sync::Arc,
@@ -66,6 +66,8 @@ pub struct ChangeApplier {
     /// file's replicated directory.
     stashed: HashMap<FileId, u8>,
     names: OpenNames,
+    /// The bound files that are open only for reading, because a program was running from them.
+    running: HashSet<FileId>,
     open_max: usize,
     leftovers: Vec<Location>,
 }
@@ -81,6 +83,7 @@ impl ChangeApplier {
             files: HashMap::new(),
             stashed: HashMap::new(),
             names: OpenNames::default(),
+            running: HashSet::new(),
             open_max,
             leftovers: Vec::new(),
         }
@@ -89,6 +92,7 @@ impl ChangeApplier {
     /// Drops every binding. It is called when a new connection begins.
     pub fn unbind_all(&mut self) {
         self.files.clear();
+        self.running.clear();
         self.names = OpenNames::default();
         if !std::mem::take(&mut self.stashed).is_empty() {
             self.places.roots().for_each(|root| root.drop_stashed(None));
@@ -136,9 +140,41 @@ impl ChangeApplier {
 
     /// Applies one change. If the change is a write, `payload` holds its data.
     pub fn apply(&mut self, change: &ReplicatedChange, payload: &[u8]) -> Result<(), ApplyError> {
-        let done = self.perform(change, payload);
+        let done = self.reopen_running(change).and_then(|()| self.perform(change, payload));
         self.names.follow(change);
         done.map_err(|source| ApplyError { what: describe(change), source })
+    }
+
+    /// Returns the path that a change affects, if it is known.
+    pub(super) fn place_of(&self, change: &ReplicatedChange) -> Option<Location> {
+        let bound = || self.name_of(change.ids().into_iter().flatten().last()?);
+        change.locations()[0].cloned().or_else(bound)
+    }
+
+    pub fn name_of(&self, id: FileId) -> Option<Location> {
+        self.names.of(id).cloned()
+    }
+
+    pub(super) fn is_running(&self, id: FileId) -> bool {
+        self.running.contains(&id)
+    }
+
+    /// Opens a program for writing before its content changes. If it is still running, this fails,
+    /// and the resync that follows replaces the file.
+    fn reopen_running(&mut self, change: &ReplicatedChange) -> io::Result<()> {
+        use ReplicatedChange::{Allocate, CopyRange, Truncate, Write};
+        let (Write { id, .. }
+        | Truncate { id, .. }
+        | Allocate { id, .. }
+        | CopyRange { to: id, .. }) = *change
+        else {
+            return Ok(());
+        };
+        if !self.is_running(id) {
+            return Ok(());
+        }
+        let name = self.name_of(id).ok_or(ErrorKind::ExecutableFileBusy)?;
+        self.bind(id, self.places.open(&name, OpenFor::Writing)?, name.root)
     }
 
     fn perform(&mut self, change: &ReplicatedChange, payload: &[u8]) -> io::Result<()> {
@@ -246,6 +282,7 @@ impl ChangeApplier {
 
     fn unbind(&mut self, id: FileId) {
         self.files.remove(&id);
+        self.running.remove(&id);
         if let Some(root) = self.stashed.remove(&id)
             && let Ok(root) = self.places.root(root)
         {
@@ -286,8 +323,15 @@ impl ChangeApplier {
 
     fn open(&mut self, id: FileId, location: &Location) -> io::Result<()> {
         self.unbind(id);
-        let file = regular(self.places.open(location, OpenFor::Writing))?;
-        file.map_or(Ok(()), |file| self.bind(id, file, location.root))
+        match regular(self.places.open(location, OpenFor::Writing)) {
+            // A file is also bound before it is deleted or replaced, which needs no writing.
+            Err(error) if error.kind() == ErrorKind::ExecutableFileBusy => {
+                self.bind(id, self.places.open(location, OpenFor::Reading)?, location.root)?;
+                self.running.insert(id);
+                Ok(())
+            }
+            file => file?.map_or(Ok(()), |file| self.bind(id, file, location.root)),
+        }
     }
 
     fn create(&mut self, location: &Location, id: FileId, access: AccessRights) -> io::Result<()> {

@@ -75,7 +75,7 @@ pub(super) struct BoundFiles {
     clock: u64,
     /// Incremented when an entry moves between a replicated path and an excluded path.
     names: CrossingCount,
-    /// The files that the target must close. The list is sent along with the next change.
+    /// The files that the target must close.
     closing: Vec<FileId>,
 }
 

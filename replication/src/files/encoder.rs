@@ -202,6 +202,13 @@ impl ChangeEncoder {
         EncodedOperation { changes, payload, needs_resync: prefix.impossible }
     }
 
+    /// Encodes the changes that close the files that are no longer used.
+    pub(super) fn encode_closed(&mut self, bytes: &mut Vec<u8>) {
+        for id in self.bound.take_closing() {
+            ReplicatedChange::Close { id }.encode(bytes);
+        }
+    }
+
     /// Encodes the changes of one operation, preceded by the changes that close and bind files.
     fn encode_bound(
         &mut self,
@@ -210,9 +217,7 @@ impl ChangeEncoder {
         changes: &[ReplicatedChange],
     ) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(128);
-        for id in self.bound.take_closing() {
-            ReplicatedChange::Close { id }.encode(&mut bytes);
-        }
+        self.encode_closed(&mut bytes);
         for open in &prefix.opens {
             if let ReplicatedChange::Open { id, .. } = open {
                 self.bound.bind(*id, prefix.names);

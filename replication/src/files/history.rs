@@ -19,11 +19,13 @@ use std::{
     },
 };
 
-use havre_core::replication::{intent::DirtyRegionId, item::DirtyItem};
+use havre_core::replication::{intent::DirtyRegionId, item::DirtyItem, record::Location};
 
 use super::{
+    dirty_set::DirtySet,
     geometry::{FileGeometry, PAGES_MAX as PAGES},
     operation::FileOperation,
+    surplus::{DirtyDirectories, SurplusQueue},
 };
 
 #[cfg(test)]
@@ -91,12 +93,20 @@ pub struct CopyRequest {
     pub pages: Option<ChangedPages>,
     /// All entries that differ in a directory. If this is `None`, the directory must be listed.
     pub names: Option<BTreeSet<Vec<u8>>>,
+    /// Where space must be freed on the target before the item is copied.
+    pub surplus: SurplusQueue,
 }
 
 impl From<DirtyItem> for CopyRequest {
     /// Creates a request that compares the whole item, even if the item was copied before.
     fn from(item: DirtyItem) -> Self {
-        Self { item, changed: ChangeCount(u64::MAX), pages: None, names: None }
+        Self {
+            item,
+            changed: ChangeCount(u64::MAX),
+            pages: None,
+            names: None,
+            surplus: SurplusQueue::default(),
+        }
     }
 }
 
@@ -119,6 +129,8 @@ pub struct DirtyChanges {
     dirty_regions: HashMap<DirtyRegionId, DirtyRegionHistory>,
     /// The total number of names that are stored for all dirty regions.
     names: usize,
+    /// The queue of the running resync.
+    pub(super) surplus: Option<SurplusQueue>,
 }
 
 impl DirtyChanges {
@@ -211,6 +223,23 @@ impl DirtyChanges {
         }
     }
 
+    /// Lists everything that is dirty for a resync to prune, unless the resync has that list.
+    pub(super) fn list_surplus(&mut self, dirty: &DirtySet, tops: impl Iterator<Item = Location>) {
+        if self.surplus.is_some() {
+            return;
+        }
+        let mut directories = DirtyDirectories::default();
+        if dirty.is_everything() {
+            tops.for_each(|top| directories.add_tree(top));
+        } else {
+            for id in dirty.dirty_regions() {
+                let names = self.dirty_regions.get(&id).and_then(|it| it.names.as_ref());
+                dirty.item(id).into_iter().for_each(|item| directories.add(item, names));
+            }
+        }
+        self.surplus = Some(SurplusQueue::new(directories));
+    }
+
     /// Returns the known changes of an item, and resets them so that only later changes are
     /// tracked. Call this when the resync begins to copy the item.
     pub fn take(&mut self, dirty_region: DirtyRegionId, item: DirtyItem) -> CopyRequest {
@@ -220,12 +249,14 @@ impl DirtyChanges {
         let pages = std::mem::replace(&mut history.pages, none);
         self.names -= history.name_count();
         let names = std::mem::replace(&mut history.names, no_names(&item));
-        CopyRequest { item, changed: history.changed, pages, names }
+        let surplus = self.surplus.clone().unwrap_or_default();
+        CopyRequest { item, changed: history.changed, pages, names, surplus }
     }
 
     /// Drops the details of every item that a resync has begun to copy. Those details are valid
     /// only if the copied data reached the target, which is now uncertain.
     pub fn discard(&mut self) {
+        self.surplus = None;
         self.dirty_regions.retain(|_, history| !history.relies_on_copy);
         self.names = self.dirty_regions.values().map(DirtyRegionHistory::name_count).sum();
     }

@@ -4,11 +4,15 @@
 
 use std::io::ErrorKind;
 
+use havre_core::mutant::{self, Mutant};
 use havre_core::replication::{
     intent::{DirtyRegionId, DirtyRegionSet},
     item::DirtyItem,
     record::{FileId, FileTime, ReplicatedChange},
-    source::{ReplicationSource, RequestTicket, SourceMode, SourceRequest, SourceRequestKind},
+    source::{
+        ApplyOutcome, ReplicationSource, RequestTicket, SourceInput, SourceMode, SourceRequest,
+        SourceRequestKind,
+    },
     stream::ItemKey,
 };
 
@@ -44,9 +48,7 @@ pub struct AppliedChange<'a> {
     pub ticket: RequestTicket,
     pub dirty_regions: DirtyRegionSet,
     pub operation: FileOperation<'a>,
-    /// The changes that the operation made. It is `None` if the operation failed, possibly after
-    /// changing some data.
-    pub changes: Option<&'a [ReplicatedChange]>,
+    pub outcome: ApplyOutcome,
     /// The modification time that the operation gave to its file. It is set only if the target
     /// would not learn that time otherwise.
     pub modified: Option<(FileId, FileTime)>,
@@ -136,9 +138,14 @@ impl FileSource {
 
     /// Records an applied operation. Call this before the result is reported to the state machine.
     pub fn applied(&mut self, machine: &ReplicationSource, applied: AppliedChange<'_>) {
-        let AppliedChange { ticket, dirty_regions, operation, changes, modified } = applied;
+        let AppliedChange { ticket, dirty_regions, operation, outcome, modified } = applied;
+        let changes = (outcome == ApplyOutcome::Changed).then_some(operation.changes);
+        if let (Some(surplus), Some(_)) = (&self.history.surplus, changes) {
+            surplus.note(operation);
+        }
         for dirty_region in dirty_regions.as_slice() {
             match self.dirty.item(*dirty_region).filter(|_| !machine.ships()) {
+                _ if outcome == ApplyOutcome::Unsure => self.history.doubt(*dirty_region),
                 Some(item) => self.history.applied(*dirty_region, item, operation),
                 None => self.history.forget(*dirty_region),
             }
@@ -167,6 +174,15 @@ impl FileSource {
         self.selection.closed(id);
         self.new_names.closed(id);
         self.encoder.closed(id);
+    }
+
+    /// Returns an input that makes the target close unused files, which frees the space of deleted
+    /// files. Call this regularly, because no further change may come to carry that news.
+    pub fn take_closed(&mut self, machine: &ReplicationSource) -> Option<SourceInput> {
+        machine.synchronised().filter(|_| !mutant::active(Mutant::FileClosedWithNextChange))?;
+        let mut changes = Vec::new();
+        self.encoder.encode_closed(&mut changes);
+        (!changes.is_empty()).then_some(SourceInput::FilesClosed(changes))
     }
 
     pub fn key_of(&self, dirty_region: DirtyRegionId) -> Option<ItemKey> {
@@ -201,6 +217,7 @@ impl FileSource {
     /// Returns what a resync must copy for a dirty region. Returns `None` if the id no longer
     /// refers to an item.
     pub fn copy_request(&mut self, dirty_region: DirtyRegionId) -> Option<CopyRequest> {
+        self.history.list_surplus(&self.dirty, self.places.tops());
         Some(self.history.take(dirty_region, self.dirty.item(dirty_region)?.clone()))
     }
 }

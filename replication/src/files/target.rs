@@ -7,7 +7,7 @@ use havre_core::replication::{
     StoreFailure,
     intent::DirtyRegionId,
     item::{DirtyItem, ResyncStep},
-    record::ReplicatedChange,
+    record::{FileId, Location, ReplicatedChange},
     stream::{ItemKey, StreamElement, ToSource},
 };
 
@@ -33,6 +33,8 @@ pub struct ElementFailure {
     pub text: String,
     /// The error from the file system, if that was the cause.
     pub cause: Option<io::Error>,
+    /// The entry that could not be changed.
+    pub place: Option<Location>,
 }
 
 impl From<ReplicationError> for ElementFailure {
@@ -43,7 +45,7 @@ impl From<ReplicationError> for ElementFailure {
 
 impl From<String> for ElementFailure {
     fn from(text: String) -> Self {
-        Self { text, cause: None }
+        Self { text, cause: None, place: None }
     }
 }
 
@@ -128,9 +130,8 @@ impl FileTarget {
                 let answer =
                     self.resync.step(self.applier.places(), &mut self.dirty, &step, payload);
                 let answer = answer.map_err(|error| {
-                    let at = step.places()[0].map_or(String::new(), |at| format!(" at {at}"));
-                    let text = format!("resynchronisation: {error}{at}");
-                    ElementFailure { text, cause: Some(error) }
+                    let text = format!("resynchronisation: {error}");
+                    ElementFailure { text, cause: Some(error), place: step.places()[0].cloned() }
                 })?;
                 Ok(answer.map(|it| ToSource::Answer { item: item.clone(), body: it.encode() }))
             }
@@ -140,14 +141,15 @@ impl FileTarget {
 
     /// If an element only writes to a bound file, returns the file and the offset. The caller may
     /// then write the payload itself, instead of calling [`carry_out`](Self::carry_out).
-    pub fn plain_write(&mut self, element: &StreamElement) -> Option<(Handle, u64)> {
+    pub fn plain_write(&mut self, element: &StreamElement) -> Option<(FileId, Handle, u64)> {
         let StreamElement::Change { change: bytes, .. } = element else { return None };
         let (change, used) = ReplicatedChange::decode(bytes).ok()?;
         let ReplicatedChange::Write { id, offset, .. } = change else { return None };
-        let file = self.applier.file(id).ok().flatten().filter(|_| used == bytes.len())?;
+        let is_plain = used == bytes.len() && !self.applier.is_running(id);
+        let file = self.applier.file(id).ok().flatten().filter(|_| is_plain)?;
         self.unflushed.note(&change);
         self.applier.note(&mut self.refresh.changes, &change);
-        Some((file, offset))
+        Some((id, file, offset))
     }
 
     fn apply(&mut self, mut bytes: &[u8], payload: &[u8]) -> Result<(), ElementFailure> {
@@ -160,6 +162,7 @@ impl FileTarget {
             self.applier.apply(&change, payload).map_err(|error| ElementFailure {
                 text: error.to_string(),
                 cause: Some(error.source),
+                place: self.applier.place_of(&change),
             })?;
         }
         Ok(self.applier.mark_leftovers(&mut self.dirty)?)

@@ -22,9 +22,13 @@
 
 use std::{ops::Range, os::fd::OwnedFd, sync::Arc};
 
-use havre_core::replication::record::{FileId, Location, ReplicatedChange};
+use havre_core::replication::{
+    record::{FileId, Location, ReplicatedChange},
+    source::ApplyOutcome,
+};
 use havre_replication::files::operation::{ApplicationFiles, FileOperation};
 pub use havre_replication::files::operation::{FileReference, UnlinkedFile};
+use havre_replication::files::outcome::CallProgress;
 use rustix::io::Errno;
 
 use super::{ServedFiles, action::FileAction, buffers::RequestBuffer, perform::ActionOutcome};
@@ -56,6 +60,7 @@ pub struct Operation {
     /// The ID of the FUSE request, or `None` if no application is waiting for this operation.
     pub(super) unique: Option<u64>,
     pub(super) resent: bool,
+    pub(super) progress: CallProgress,
 }
 
 /// A system call that the interceptor may make itself, for instance in an io_uring.
@@ -166,6 +171,8 @@ impl Operation {
 pub struct AppliedOperation {
     pub(super) operation: Operation,
     pub(super) outcome: Result<ActionOutcome, Errno>,
+    /// What the operation counts as for replication.
+    pub effect: ApplyOutcome,
 }
 
 impl AppliedOperation {

@@ -7,6 +7,7 @@
 use std::os::fd::AsFd as _;
 
 use havre_core::replication::record::FileId;
+use havre_replication::files::outcome::CallProgress;
 use rustix::{
     fs::{AtFlags, RenameFlags, Statx},
     io::Errno,
@@ -62,13 +63,14 @@ impl ServedFiles {
 
     pub(super) fn unlink(
         &mut self,
+        operation: &mut Operation,
         entry: &DirectoryEntry,
         is_directory: bool,
-        resent: bool,
     ) -> Result<ActionOutcome, Errno> {
         let directory = self.tree.handle(entry.parent)?;
         let about = match self.tree.stat_child(entry.parent, &entry.name) {
-            Err(Errno::NOENT) if resent => {
+            Err(Errno::NOENT) if operation.resent => {
+                operation.progress = CallProgress::Changed;
                 self.tree.remove_lost_name(entry, None)?;
                 return Ok(ActionOutcome::Done);
             }
@@ -80,7 +82,8 @@ impl ServedFiles {
             self.keep(number, Some(entry))?;
         }
         let flags = if is_directory { AtFlags::REMOVEDIR } else { AtFlags::empty() };
-        if let Err(error) = rustix::fs::unlinkat(&*directory, &*entry.name, flags) {
+        let removed = rustix::fs::unlinkat(&*directory, &*entry.name, flags);
+        if let Err(error) = operation.progress.note(removed) {
             if orphan {
                 self.release_kept(number);
             }
@@ -92,10 +95,10 @@ impl ServedFiles {
 
     pub(super) fn rename(
         &mut self,
+        operation: &mut Operation,
         from: &DirectoryEntry,
         to: &DirectoryEntry,
         flags: u32,
-        resent: bool,
     ) -> Result<ActionOutcome, Errno> {
         let (from_fd, to_fd) = (self.tree.handle(from.parent)?, self.tree.handle(to.parent)?);
         let flags = RenameFlags::from_bits_retain(flags);
@@ -106,7 +109,8 @@ impl ServedFiles {
         };
         let source = match found {
             // The rename was executed before the restart, but the table may not record it yet.
-            _ if resent && gone => {
+            _ if operation.resent && gone => {
+                operation.progress = CallProgress::Changed;
                 let moved = self.tree.stat_child(to.parent, &to.name)?;
                 let moved = self.tree.number_of(&moved);
                 self.tree.remove_lost_name(to, Some(moved))?;
@@ -133,7 +137,7 @@ impl ServedFiles {
         if self.tree.kind(source).is_ok() {
             self.tree.add_name(source, to.parent, &to.name)?;
         }
-        if let Err(error) = call() {
+        if let Err(error) = operation.progress.note(call()) {
             if let Some(number) = orphan {
                 self.release_kept(number);
             }
@@ -161,9 +165,9 @@ impl ServedFiles {
     /// a different node there, the exchange has already happened.
     pub(super) fn exchange(
         &mut self,
+        operation: &mut Operation,
         from: &DirectoryEntry,
         to: &DirectoryEntry,
-        unique: Option<u64>,
     ) -> Result<ActionOutcome, Errno> {
         let (from_fd, to_fd) = (self.tree.handle(from.parent)?, self.tree.handle(to.parent)?);
         let at = |files: &mut Self, entry: &DirectoryEntry| {
@@ -171,9 +175,10 @@ impl ServedFiles {
             Ok::<u64, Errno>(files.tree.number_of(&about))
         };
         let (source, other) = (at(self, from)?, at(self, to)?);
-        let unique = unique.unwrap_or_default();
+        let unique = operation.unique.unwrap_or_default();
         if let Some(original) = self.tree.exchange_noted(unique) {
             if source != original {
+                operation.progress = CallProgress::Changed;
                 self.renamed(other, from, to)?;
                 self.renamed(source, to, from)?;
                 return Ok(ActionOutcome::Done);
@@ -188,6 +193,7 @@ impl ServedFiles {
         }
         let flags = RenameFlags::EXCHANGE;
         let result = rustix::fs::renameat_with(&*from_fd, &*from.name, &*to_fd, &*to.name, flags);
+        let result = operation.progress.note(result);
         let (source_left, other_left) = if result.is_ok() { (from, to) } else { (to, from) };
         if source != other {
             self.tree.remove_name(source, source_left.parent, &source_left.name)?;
@@ -212,13 +218,13 @@ impl ServedFiles {
 
     pub(super) fn link(
         &mut self,
+        operation: &mut Operation,
         node: u64,
         entry: &DirectoryEntry,
-        resent: bool,
     ) -> Result<ActionOutcome, Errno> {
         let (handle, directory) = (self.tree.handle(node)?, self.tree.handle(entry.parent)?);
         let made = rustix::fs::linkat(&*handle, "", &*directory, &*entry.name, AtFlags::EMPTY_PATH);
-        accept(made, Errno::EXIST, resent)?;
+        operation.progress.note(accept(made, Errno::EXIST, operation.resent))?;
         let about = self.tree.stat_child(entry.parent, &entry.name)?;
         let number = self.tree.learn(entry.parent, &entry.name, &about)?;
         if number != node {

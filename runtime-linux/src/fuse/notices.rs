@@ -48,6 +48,8 @@ pub(super) type InodeRange = (u64, Range<u64>);
 pub(super) enum Notice {
     /// Drops stale bytes from the page cache, then replies to the write that replaced them.
     AnswerWrite { unique: u64, written: u32, stale: InodeRange },
+    /// Drops the bytes that a failed call may have changed, then replies with its error.
+    AnswerFailure { unique: u64, error: rustix::io::Errno, stale: InodeRange },
     /// A write of these bytes has failed, so neither server has them. Drops them from the page
     /// cache.
     Refused { stale: InodeRange },
@@ -114,6 +116,7 @@ fn send_burst(device: &FuseDevice, notices: impl Iterator<Item = Notice>) {
     for notice in notices {
         let result = match &notice {
             Notice::AnswerWrite { stale: (node, bytes), .. }
+            | Notice::AnswerFailure { stale: (node, bytes), .. }
             | Notice::Refused { stale: (node, bytes) } => {
                 let (offset, len) = (bytes.start, bytes.end - bytes.start);
                 expire(CacheExpiry::Content { node: *node, offset, len })
@@ -140,6 +143,8 @@ fn answer(device: &FuseDevice, notice: &Notice) {
         body.put32(0);
         // An error means that the request is no longer waiting, because the mount is being removed.
         let _ = device.reply(*unique, None, &body);
+    } else if let Notice::AnswerFailure { unique, error, .. } = notice {
+        let _ = device.reply(*unique, Some(*error), &[]);
     }
 }
 

@@ -11,6 +11,7 @@ use std::os::fd::{AsFd as _, OwnedFd};
 use havre_core::replication::record::{
     AccessRights, AttributeTarget, FileId, FileTime, ReplicatedChange,
 };
+use havre_replication::files::outcome::CallProgress;
 use havre_runtime::volume::stream::DIRECT_BYTES_MIN;
 use rustix::{
     fs::{AtFlags, FallocateFlags, FileType, Gid, Mode, OFlags, RenameFlags, Statx, Uid},
@@ -68,7 +69,7 @@ impl ServedFiles {
             FileAction::MakeNode { entry, fresh, rdev, id } => {
                 let directory = self.tree.handle(entry.parent)?;
                 let made = make_node(&directory, &entry.name, &fresh, rdev);
-                accept(made, Errno::EXIST, resent)?;
+                operation.progress.note(accept(made, Errno::EXIST, resent))?;
                 let outcome = self.made(operation, &directory, &entry, &fresh)?;
                 self.name_file(operation, id, outcome)
             }
@@ -78,31 +79,31 @@ impl ServedFiles {
                     return Err(Errno::NOSPC);
                 }
                 let made = rustix::fs::mkdirat(&*directory, &*entry.name, mode(fresh.mode));
-                accept(made, Errno::EXIST, resent)?;
+                operation.progress.note(accept(made, Errno::EXIST, resent))?;
                 self.made(operation, &directory, &entry, &fresh)
             }
             FileAction::Symlink { entry, target, fresh } => {
                 let directory = self.tree.handle(entry.parent)?;
                 let made = rustix::fs::symlinkat(&*target, &*directory, &*entry.name);
-                accept(made, Errno::EXIST, resent)?;
+                operation.progress.note(accept(made, Errno::EXIST, resent))?;
                 self.made(operation, &directory, &entry, &fresh)
             }
             FileAction::Temporary { parent, fresh, id } => {
                 let outcome = self.temporary(operation, parent, &fresh)?;
                 self.name_file(operation, Some(id), outcome)
             }
-            FileAction::Unlink { entry, directory } => self.unlink(&entry, directory, resent),
+            FileAction::Unlink { entry, directory } => self.unlink(operation, &entry, directory),
             FileAction::Rename { from, to, flags } if flags & RenameFlags::EXCHANGE.bits() != 0 => {
-                self.exchange(&from, &to, operation.unique)
+                self.exchange(operation, &from, &to)
             }
             FileAction::Rename { from, to, flags } => {
-                let outcome = self.rename(&from, &to, flags, resent)?;
+                let outcome = self.rename(operation, &from, &to, flags)?;
                 if flags & RenameFlags::WHITEOUT.bits() != 0 {
                     self.correct_whiteout(operation, &from);
                 }
                 Ok(outcome)
             }
-            FileAction::Link { node, entry } => self.link(node, &entry, resent),
+            FileAction::Link { node, entry } => self.link(operation, node, &entry),
             FileAction::Allocate { stretch, mode, kill } => {
                 self.allocate(operation, stretch, mode, kill)
             }
@@ -112,7 +113,8 @@ impl ServedFiles {
             FileAction::SetXattr { node, name, value, flags, kill } => {
                 self.set_xattr(operation, node, &name, &value, flags)?;
                 if kill {
-                    self.kill_set_id(operation, node)?;
+                    // An ACL from outside the file's group clears this bit, and no other.
+                    self.clear_mode_bits(operation, node, |_| 0o2000)?;
                 }
                 Ok(ActionOutcome::Done)
             }
@@ -206,8 +208,10 @@ impl ServedFiles {
         } else {
             write()
         };
-        if written == 0 {
-            result?;
+        if written == 0
+            && let Err(error) = result
+        {
+            return self.undo_failed_call(operation, node, None).and(Err(error));
         }
         self.written(operation, written, result)
     }
@@ -239,6 +243,7 @@ impl ServedFiles {
         let FileAction::Write { node, kill, cached, direct, .. } = operation.action else {
             return Err(Errno::INVAL);
         };
+        operation.progress = CallProgress::Changed;
         operation.payload.end = operation.payload.start + written;
         if let Some(ReplicatedChange::Write { len, .. }) = operation.changes.first_mut() {
             *len = u32::try_from(written).map_err(|_| Errno::FBIG)?;
@@ -268,12 +273,17 @@ impl ServedFiles {
 
     /// Clears set-id bits as the kernel does when a file's content changes.
     fn kill_set_id(&mut self, operation: &mut Operation, node: u64) -> Result<(), Errno> {
-        let handle = self.tree.handle(node)?;
-        let old = rustix::fs::fstat(&*handle)?.st_mode;
-        let mut new = old & !0o4000;
-        if old & 0o2010 == 0o2010 {
-            new &= !0o2000;
-        }
+        self.clear_mode_bits(operation, node, |old| if old & 0o10 == 0 { 0o4000 } else { 0o6000 })
+    }
+
+    fn clear_mode_bits(
+        &mut self,
+        operation: &mut Operation,
+        node: u64,
+        bits: fn(u32) -> u32,
+    ) -> Result<(), Errno> {
+        let old = rustix::fs::fstat(&*self.tree.handle(node)?)?.st_mode;
+        let new = old & !bits(old);
         if new != old {
             self.set_mode(node, new)?;
             if let Some(target) = self.target(node) {
@@ -301,42 +311,21 @@ impl ServedFiles {
         node: u64,
         new: AttributeChange,
     ) -> Result<ActionOutcome, Errno> {
-        let handle = match self.tree.handle(node) {
-            Ok(handle) => handle,
-            Err(error) => {
-                // Nothing was changed, so nothing is sent to the peer.
-                operation.changes.clear();
-                return Err(error);
-            }
-        };
-        let mut done = 0;
-        let mut perform = || -> Result<(), Errno> {
-            if let Some(size) = new.size {
-                rustix::fs::ftruncate(&*handle, size)?;
-                done += 1;
-            }
-            if new.uid.is_some() || new.gid.is_some() {
-                let (uid, gid) = (new.uid.map(Uid::from_raw), new.gid.map(Gid::from_raw));
-                rustix::fs::chownat(&*handle, "", uid, gid, AtFlags::EMPTY_PATH)?;
-                done += 1;
-            }
-            Ok(())
-        };
-        let mut result = perform();
-        if result.is_ok()
-            && let Some(bits) = new.mode
-        {
-            result = self.set_mode(node, bits);
-            done += usize::from(result.is_ok());
+        let (handle, progress) = (self.tree.handle(node)?, &mut operation.progress);
+        if let Some(size) = new.size {
+            progress.note(rustix::fs::ftruncate(&*handle, size))?;
         }
-        if result.is_ok() && (new.accessed.is_some() || new.modified.is_some()) {
+        if new.uid.is_some() || new.gid.is_some() {
+            let (uid, gid) = (new.uid.map(Uid::from_raw), new.gid.map(Gid::from_raw));
+            progress.note(rustix::fs::chownat(&*handle, "", uid, gid, AtFlags::EMPTY_PATH))?;
+        }
+        if let Some(bits) = new.mode {
+            progress.note(self.set_mode(node, bits))?;
+        }
+        if new.accessed.is_some() || new.modified.is_some() {
             let times = timestamps(new.accessed, new.modified);
-            result = rustix::fs::utimensat(&handle, "", &times, AtFlags::EMPTY_PATH);
-            done += usize::from(result.is_ok());
+            progress.note(rustix::fs::utimensat(&handle, "", &times, AtFlags::EMPTY_PATH))?;
         }
-        // Steps that succeeded before a failure must still be sent to the peer.
-        operation.changes.truncate(done);
-        result?;
         if new.kill && new.size.is_some() {
             self.kill_set_id(operation, node)?;
         }
@@ -370,6 +359,7 @@ impl ServedFiles {
                 // it can be removed.
                 let flags = if kind == DIRECTORY { AtFlags::REMOVEDIR } else { AtFlags::empty() };
                 rustix::fs::unlinkat(&**directory, &*entry.name, flags)?;
+                operation.progress = CallProgress::Untouched;
                 return Err(error);
             }
             about = self.tree.stat_child(entry.parent, &entry.name)?;
@@ -474,18 +464,18 @@ impl ServedFiles {
         let handle = self.tree.handle(stretch.node)?;
         let flags = FallocateFlags::from_bits_retain(mode);
         let size = self.tree.stat_untimed(stretch.node)?.stx_size;
+        self.tree.look_for_capability(stretch.node)?;
         let allocate = || rustix::fs::fallocate(&*handle, flags, stretch.offset, stretch.len);
         let done = if self.room.is_scarce(&*handle, stretch.len) {
             as_owner(&*handle, allocate)?
         } else {
             allocate()
         };
-        if done.is_err() && self.tree.stat_untimed(stretch.node)?.stx_size != size {
-            // After a failure, ext4 may leave the file partly extended. Undo that, because neither
-            // the kernel's FUSE cache nor the peer knows the new size.
-            rustix::fs::ftruncate(&*handle, size)?;
+        if let Err(error) = operation.progress.note(done) {
+            return self.undo_failed_call(operation, stretch.node, Some(size)).and(Err(error));
         }
-        done?;
+        // The call has removed the capabilities, so a later write-back must not restore them.
+        self.tree.xattrs_changed(stretch.node);
         if kill {
             self.kill_set_id(operation, stretch.node)?;
         }
@@ -508,7 +498,9 @@ impl ServedFiles {
             &*target,
             Some(&mut to_at),
             len,
-        )? as u64;
+        );
+        self.tree.xattrs_changed(to.node);
+        let copied = operation.progress.note(copied)? as u64;
         match operation.changes.first_mut() {
             Some(ReplicatedChange::CopyRange { len, .. }) if copied > 0 => *len = copied,
             _ => operation.changes.clear(),

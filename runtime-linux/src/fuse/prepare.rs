@@ -159,6 +159,7 @@ impl ServedFiles {
             ticket: self.next_ticket,
             prepared_at: self.applied_count,
             unique: header.map(|header| header.unique),
+            progress: Default::default(),
             resent: header.is_some_and(RequestHeader::resent),
         };
         self.unapplied.add(&operation);

@@ -14,7 +14,7 @@ use super::{
 impl ServedFiles {
     pub(super) fn set_xattr(
         &mut self,
-        operation: &Operation,
+        operation: &mut Operation,
         node: u64,
         name: &[u8],
         value: &[u8],
@@ -26,20 +26,21 @@ impl ServedFiles {
         {
             flags.remove(XattrFlags::CREATE);
         }
-        self.on_path(node, |path| rustix::fs::setxattr(path, name, value, flags))?;
+        let set = self.on_path(node, |path| Ok(rustix::fs::setxattr(path, name, value, flags)))?;
+        operation.progress.note(set)?;
         self.tree.xattrs_changed(node);
         Ok(())
     }
 
     pub(super) fn remove_xattr(
         &mut self,
-        operation: &Operation,
+        operation: &mut Operation,
         node: u64,
         name: &[u8],
     ) -> Result<ActionOutcome, Errno> {
         let is_repeated = self.is_repeated(operation, node, name, Ok(()))?;
-        let removed = self.on_path(node, |path| rustix::fs::removexattr(path, name));
-        accept(removed, Errno::NODATA, is_repeated)?;
+        let removed = self.on_path(node, |path| Ok(rustix::fs::removexattr(path, name)))?;
+        operation.progress.note(accept(removed, Errno::NODATA, is_repeated))?;
         self.tree.xattrs_changed(node);
         Ok(ActionOutcome::Done)
     }

@@ -19,7 +19,7 @@ use havre_replication::{
 };
 
 use super::{
-    fs::SimulatedFileSystem,
+    fs::{CAPABILITY, SimulatedFileSystem, without_set_id},
     script::{FileStep, OPEN, PairAction, PathAction},
 };
 
@@ -144,6 +144,13 @@ impl SimulatedApplication {
         closed
     }
 
+    /// Returns the number of files that are in use although they have no replicated name.
+    pub(super) fn nameless_files(&self) -> usize {
+        let is_nameless =
+            |id: &&FileId| self.location(**id).is_none_or(|it| self.places.excludes(&it));
+        self.files.keys().filter(is_nameless).count()
+    }
+
     fn target(&self, id: FileId) -> AttributeTarget {
         self.location(id).map_or(AttributeTarget::Id(id), AttributeTarget::Path)
     }
@@ -228,6 +235,10 @@ impl SimulatedApplication {
             (PathAction::Chmod, _) if kind != InodeKind::Symlink => {
                 Change::SetMode { target, mode: 0o700 | u16::from(self.count % 0o100) }
             }
+            (PathAction::Capability, InodeKind::File) => {
+                Change::SetXattr { target, name: CAPABILITY.to_vec(), value: vec![self.count] }
+            }
+            (PathAction::SetId, InodeKind::File) => Change::SetMode { target, mode: 0o6750 },
             (PathAction::Punch, InodeKind::File) => {
                 Change::Allocate { id, mode: AllocateMode::PunchHole, offset: 3, len: 6 }
             }
@@ -341,6 +352,16 @@ impl SimulatedApplication {
             change => self.apply_to_names(change)?,
         }
         Ok(touched.and_then(|id| Some((id, self.status(id)?.attributes.modified))))
+    }
+
+    /// Clears the set-id bits after a change of content, as FUSE does for an unprivileged user.
+    pub(super) fn clear_set_id(&self, call: &mut PreparedCall) {
+        let Some(id) = call.subject.filter(|_| call.range.is_some()) else { return };
+        let old = self.status(id).map_or(0, |it| it.attributes.mode);
+        let mode = without_set_id(old);
+        if mode != old && self.files[&id].handle.set_mode(ITSELF, mode).is_ok() {
+            call.changes.push(ReplicatedChange::SetMode { target: self.target(id), mode });
+        }
     }
 
     fn apply_to_names(&mut self, change: &ReplicatedChange) -> io::Result<()> {

@@ -3,6 +3,9 @@
 //! It reuses inode numbers immediately, as ext4 does. After a power cut, the unsynced changes to
 //! names and attributes survive in order, up to a random point. The unsynced data of each file are
 //! lost, kept or torn. The module `strict` models a file system that promises less.
+//!
+//! Calls have the side effects that they have for root on Linux. A change of content removes a
+//! file's capabilities, and a change of owner also clears its set-id bits.
 
 use std::{
     any::Any,
@@ -25,14 +28,22 @@ use havre_replication::fs::{
 };
 
 mod inodes;
+mod space;
 mod strict;
 
 use inodes::{Inode, Inodes, ROOT};
+pub use space::DiskSpace;
 use strict::SyncedInodes;
 
 /// The permission bits. As on Linux, they are part of both the file mode and the access control
 /// list. This simulation stores them at the end of the list.
 const PERMISSIONS: u16 = 0o777;
+pub(super) const CAPABILITY: &[u8] = b"security.capability";
+
+/// Clears set-user-id, and set-group-id if the group may execute the file.
+pub(super) const fn without_set_id(mode: u16) -> u16 {
+    mode & if mode & 0o10 == 0 { !0o4000 } else { !0o6000 }
+}
 
 /// A simulated file system. Clones refer to the same file system. Use [`fork`](Self::fork) for an
 /// independent copy.
@@ -53,6 +64,9 @@ struct State {
     /// this error.
     failure: Option<(u32, ErrorKind)>,
     syncs_fail: bool,
+    fails_halfway: bool,
+    capacity: Option<DiskSpace>,
+    needed: DiskSpace,
 }
 
 #[derive(Debug)]
@@ -69,7 +83,18 @@ impl SimulatedFileSystem {
 
     fn of(now: Inodes, clock: i64) -> Self {
         let (open, unsynced, synced) = (BTreeMap::new(), Vec::new(), SyncedInodes::all(&now));
-        let state = State { now, unsynced, synced, open, clock, failure: None, syncs_fail: false };
+        let state = State {
+            now,
+            unsynced,
+            synced,
+            open,
+            clock,
+            failure: None,
+            syncs_fail: false,
+            fails_halfway: false,
+            capacity: None,
+            needed: DiskSpace::default(),
+        };
         Self(Arc::new(Mutex::new(state)))
     }
 
@@ -118,7 +143,7 @@ impl SimulatedFileSystem {
     }
 
     /// Schedules a failure like that of a full or failing disk. The next `changes` changes succeed,
-    /// and the one after them fails.
+    /// and the one after them fails. A change of content fails half-way.
     pub fn fail_after(&self, changes: u32, error: ErrorKind) {
         self.state().failure = Some((changes, error));
     }
@@ -190,7 +215,7 @@ impl SimulatedHandle {
         }
         let before = state.now.clone();
         state.clock += 1;
-        let done = act(state);
+        let done = act(state).and_then(|done| state.charge(&before).map(|()| done));
         match done {
             Ok(_) => state.unsynced.push(before),
             Err(_) => state.now = before,
@@ -207,16 +232,30 @@ impl SimulatedHandle {
     }
 
     fn change_data(&self, act: impl FnOnce(&mut Vec<Option<u8>>)) -> io::Result<()> {
+        let failure = {
+            let state = &mut *self.fs.state();
+            let due = state.failure.take_if(|(left, _)| *left == 0).map(|(_, error)| error);
+            due.or(std::mem::take(&mut state.fails_halfway).then_some(ErrorKind::StorageFull))
+        };
         self.change(|state| {
             let modified = state.time();
             let inode = &mut state.now[self.inode];
             if inode.kind != InodeKind::File {
                 return Err(ErrorKind::InvalidInput.into());
             }
-            inode.attributes.modified = modified;
-            act(&mut inode.data);
+            let mut data = inode.data.clone();
+            act(&mut data);
+            if let Some(error) = failure {
+                data = space::halfway(&inode.data, &data);
+                if data == inode.data {
+                    return Err(error.into());
+                }
+            }
+            (inode.data, inode.attributes.modified) = (data, modified);
+            inode.xattrs.remove(CAPABILITY);
             Ok(())
-        })
+        })?;
+        failure.map_or(Ok(()), |error| Err(error.into()))
     }
 
     fn add(&self, name: &[u8], kind: InodeKind, mode: u16, data: &[u8]) -> io::Result<usize> {
@@ -320,7 +359,11 @@ impl FileHandle for SimulatedHandle {
     }
 
     fn set_owner(&self, name: &[u8], uid: Option<u32>, gid: Option<u32>) -> io::Result<()> {
-        self.change_entry(name, |Inode { attributes, .. }| {
+        self.change_entry(name, |Inode { attributes, xattrs, kind, .. }| {
+            if *kind != InodeKind::Directory {
+                attributes.mode = without_set_id(attributes.mode);
+                xattrs.remove(CAPABILITY);
+            }
             attributes.uid = uid.unwrap_or(attributes.uid);
             attributes.gid = gid.unwrap_or(attributes.gid);
         })

@@ -13,7 +13,7 @@ use havre_core::{
         item::{DirtyItem, ResyncStep, StepAnswer},
         record::Location,
         source::SourceMode,
-        stream::STREAM_PROTOCOL,
+        stream::{STREAM_PROTOCOL, STREAM_PROTOCOL_PRUNING},
     },
     rng::Rng,
 };
@@ -27,6 +27,7 @@ use self::{
 };
 use super::{
     application::SimulatedApplication,
+    fs::DiskSpace,
     script::{FileScript, FileStep, PairEvent, START},
     tree::ComparedTree,
 };
@@ -73,6 +74,13 @@ pub enum FileFault {
     /// A resync was aborted although the disks were healthy. If the application keeps changing
     /// files, such a resync might never finish.
     ResyncFailed(String),
+    /// A resync would not finish on a disk that has just enough room for its result.
+    NeedsMoreRoom {
+        needed: DiskSpace,
+        result: DiskSpace,
+    },
+    /// The secondary of an idle pair holds a deleted file open that the application does not use.
+    SpaceNotFreed,
     /// A verification reported this difference although the copies are equal.
     FalseAlarm(CopyDifference),
     /// A complete verification missed this difference.
@@ -94,6 +102,10 @@ impl fmt::Display for FileFault {
             Self::NotDirty(what) => write!(f, "after a restart the pair is in sync, but {what}"),
             Self::NeverInSync(why) => write!(f, "the pair never gets in sync: {why}"),
             Self::ResyncFailed(why) => write!(f, "a resync fails without a disk error: {why}"),
+            Self::NeedsMoreRoom { needed, result } => {
+                write!(f, "a resync needs {needed:?}, but its result only {result:?}")
+            }
+            Self::SpaceNotFreed => f.write_str("a deleted file occupies the secondary's disk"),
             Self::FalseAlarm(found) => {
                 write!(f, "a false alarm at {}: {}", found.place, found.kind)
             }
@@ -167,6 +179,7 @@ pub fn run(script: &FileScript, options: FileRunOptions) -> Result<FileRunTally,
     }
     pair.finish();
     if options.judges_every_step {
+        pair.secondary.node.fs.limit(DiskSpace::UNLIMITED);
         pair.judge_verification();
     }
     pair.fault.map_or(Ok(pair.tally), Err)
@@ -258,6 +271,10 @@ impl FilePair {
                     self.primary.take_messages(self.secondary.wait_for_sync());
                     self.exchange();
                 }
+                let in_use = self.primary.application.nameless_files();
+                if self.is_in_sync() && in_use == 0 && self.secondary.node.fs.deleted_files() > 0 {
+                    self.fault.get_or_insert(FileFault::SpaceNotFreed);
+                }
             }
             PairEvent::Restart => {
                 self.restart(self.primary.node.clone(), self.secondary.node.clone())
@@ -277,6 +294,8 @@ impl FilePair {
                     self.restart(first, second);
                 }
             }
+            PairEvent::FailHalfway => self.primary.node.fs.fail_halfway(),
+            PairEvent::DiskFull => self.secondary.node.fs.limit(self.secondary.node.fs.used()),
             PairEvent::SyncError => self.primary.node.fs.fail_syncs(),
             PairEvent::DiskError => {
                 self.had_disk_error = true;
@@ -371,7 +390,13 @@ impl FilePair {
         }
         let mut trial =
             Self::new([self.primary.node.fork(), self.secondary.node.fork()], self.options);
+        let disk = trial.secondary.node.fs.clone();
+        disk.limit(DiskSpace::UNLIMITED);
         trial.finish();
+        let (needed, result) = (disk.needed(), disk.used());
+        if self.options.protocol >= STREAM_PROTOCOL_PRUNING && !needed.fits(result) {
+            trial.fault.get_or_insert(FileFault::NeedsMoreRoom { needed, result });
+        }
         self.tally.trial_steps += trial.tally.steps;
         self.fault = trial.fault.map(|fault| match fault {
             FileFault::DifferentInSync(what) => FileFault::NotDirty(what),

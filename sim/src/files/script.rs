@@ -41,6 +41,10 @@ pub enum PathAction {
     Punch,
     /// Fills bytes 7 to 16 with zeros, which may extend the file.
     Zero,
+    /// Gives a file capabilities.
+    Capability,
+    /// Sets the set-user-id and set-group-id bits of a file.
+    SetId,
 }
 
 /// The path that refers to the most recently opened file, even if that file was renamed or removed.
@@ -76,6 +80,10 @@ pub enum PairEvent {
     /// The secondary disconnects, and its next resync quarantines the files that it would
     /// overwrite.
     Quarantine,
+    /// The application's next change of a file's content fails half-way.
+    FailHalfway,
+    /// The secondary's disk has no more space than it uses now.
+    DiskFull,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -102,20 +110,23 @@ pub(super) const PATH_ACTIONS: [(&str, PathAction); 7] = [
     ("open", PathAction::Open),
 ];
 /// The actions that only random scripts use. The exhaustive search omits them.
-pub(super) const RARE_ACTIONS: [(&str, PathAction); 6] = [
+pub(super) const RARE_ACTIONS: [(&str, PathAction); 8] = [
     ("chmod", PathAction::Chmod),
     ("remove-acl", PathAction::RemoveAcl),
     ("mkfifo", PathAction::Mkfifo),
     ("tmpfile", PathAction::Tmpfile),
     ("punch", PathAction::Punch),
     ("zero", PathAction::Zero),
+    ("capability", PathAction::Capability),
+    ("set-id", PathAction::SetId),
 ];
 pub(super) const PAIR_ACTIONS: [(&str, PairAction); 3] = [
     ("rename", PairAction::Rename),
     ("exchange", PairAction::Exchange),
     ("link", PairAction::Link),
 ];
-pub(super) const EVENTS: [(&str, PairEvent); 11] = [
+/// The events of random scripts. `disk-full` is missing, because their data need not fit.
+pub(super) const EVENTS: [(&str, PairEvent); 12] = [
     ("cut", PairEvent::Cut),
     ("reconnect", PairEvent::Reconnect),
     ("away", PairEvent::Away),
@@ -127,6 +138,7 @@ pub(super) const EVENTS: [(&str, PairEvent); 11] = [
     ("disk-error", PairEvent::DiskError),
     ("sync-error", PairEvent::SyncError),
     ("quarantine", PairEvent::Quarantine),
+    ("fail-halfway", PairEvent::FailHalfway),
 ];
 
 fn word<T: PartialEq>(table: &[(&'static str, T)], value: &T) -> &'static str {
@@ -148,6 +160,7 @@ impl fmt::Display for FileStep {
             Self::Between(action, from, to) => {
                 write!(f, "{} {from} {to}", word(&PAIR_ACTIONS, action))
             }
+            Self::Event(PairEvent::DiskFull) => f.write_str("disk-full"),
             Self::Event(event) => f.write_str(word(&EVENTS, event)),
             Self::Resync(u32::MAX) => f.write_str("resync"),
             Self::Resync(steps) => write!(f, "resync {steps}"),
@@ -168,6 +181,7 @@ impl FileStep {
         Some(match text.split_whitespace().collect::<Vec<_>>()[..] {
             ["write", path, at] => Self::On(PathAction::Write(number(at)?), path.into()),
             ["truncate", path, size] => Self::On(PathAction::Truncate(number(size)?), path.into()),
+            ["disk-full"] => Self::Event(PairEvent::DiskFull),
             ["resync"] => Self::Resync(u32::MAX),
             ["resync", steps] => Self::Resync(steps.parse().ok()?),
             ["damage", path] => Self::Damage(path.into()),

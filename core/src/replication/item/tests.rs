@@ -59,6 +59,32 @@ fn more_zeros_than_a_region_has_are_refused() {
     assert!(ResyncStep::decode(&zeros(REGION_BYTES + 1)).is_err());
 }
 
+#[test]
+fn the_steps_that_prune_have_fixed_bytes_and_are_validated() {
+    let at = |path: &str| Location::new(0, path);
+    let footprint = FileFootprint { size: 9, allocated: 4, links: 2 };
+    let outline = |name: &str| {
+        let entries =
+            vec![OutlinedEntry { name: name.into(), kind: OutlinedKind::File(footprint) }];
+        ResyncStep::Outline { directory: at("d"), after: Vec::new(), ends: true, entries }
+    };
+    let shrink = |other, hole| {
+        let (file, others, holes) = (at("f"), vec![at(other)], vec![hole]);
+        ResyncStep::Shrink(ShrunkFile { file, others, footprint, holes, may_unlink: true })
+    };
+    for (step, bytes) in [
+        (outline("f"), &[14, 0, 1, b'd', 0, 1, 1, 1, b'f', 1, 9, 4, 2][..]),
+        (shrink("g", 3..8), &[15, 0, 1, b'f', 1, 0, 1, b'g', 9, 4, 2, 1, 3, 8, 1]),
+        (ResyncStep::Vacate { at: at("f") }, &[16, 0, 1, b'f']),
+    ] {
+        assert_eq!(step.encode(), bytes);
+        assert_eq!(ResyncStep::decode(bytes), Ok(step));
+    }
+    for step in [outline(".."), shrink("../g", 3..8), shrink("g", 3..10), shrink("g", 3..3)] {
+        assert!(ResyncStep::decode(&step.encode()).is_err(), "{step:?}");
+    }
+}
+
 proptest! {
     #[test]
     fn any_bytes_decode_without_panic(bytes in prop::collection::vec(any::<u8>(), 0..200)) {

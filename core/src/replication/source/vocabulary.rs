@@ -163,6 +163,9 @@ pub enum SourceInput {
     /// [`StreamElement::Verify`](crate::replication::stream::StreamElement::Verify) if the target
     /// is in sync.
     Verify(Vec<u8>),
+    /// Ship these encoded changes if the target is in sync. They only close files, so they need no
+    /// dirty region.
+    FilesClosed(Vec<u8>),
     /// A message from the target, or a change of the connection.
     Peer(PeerInput),
     /// A report on the progress of the resync.

@@ -4,6 +4,7 @@
 
 use std::{collections::VecDeque, ops::Range};
 
+use havre_core::mutant::{self, Mutant};
 use havre_core::replication::{
     item::{ResyncStep, StepAnswer},
     record::Location,
@@ -119,7 +120,8 @@ impl CopiedFile {
         talk: &mut Conversation<'_>,
     ) -> Result<AskedRegion, CopyStop> {
         let size = if pages.is_some() { 0 } else { self.size() };
-        let digests = region_digests(&*self.open, self.geometry, index, size)?;
+        let digests = region_digests(&*self.open, self.geometry, index, size)
+            .map_err(CopyStop::at(&self.place))?;
         let (blocks, file) = (digests.len(), self.place.clone());
         let question = talk.ask_ahead(&match self.is_linked {
             true => ResyncStep::CompareLinked { file, size, index, digests },
@@ -214,7 +216,7 @@ impl CopiedFile {
     pub(super) fn replace(&self, talk: &mut Conversation<'_>) -> Result<(), CopyStop> {
         talk.send_step(&ResyncStep::Create { file: self.place.clone() }, Vec::new())?;
         self.send_data(talk)?;
-        self.finish(talk)
+        self.end(false, talk)
     }
 
     /// Sends all data except the holes. The file must be empty on the target.
@@ -245,29 +247,54 @@ impl CopiedFile {
         for Range { start: offset, end } in self.pieces(range) {
             let (file, len) = (self.place.clone(), end - offset);
             let mut bytes = talk.buffer(len);
-            let read = self.open.read_at(&mut bytes, offset)?;
+            let read = self.open.read_at(&mut bytes, offset).map_err(CopyStop::at(&self.place))?;
             // If the file has become shorter in the meantime, the next pass compares it again.
             bytes.truncate(read);
-            if bytes.chunks(256).all(|part| part.iter().fold(0, |any, byte| any | byte) == 0) {
+            if is_zero(&bytes) {
                 talk.send_step(&ResyncStep::Zero { file, offset, len }, Vec::new())?;
             } else {
-                talk.send_step(&ResyncStep::Write { file, offset }, bytes)?;
+                self.send_around_holes(offset, bytes, talk)?;
             }
         }
         Ok(())
     }
 
-    /// Finishes a file. Call this after some regions were written, or after the target has
-    /// recreated the file.
-    pub(super) fn finish(&self, talk: &mut Conversation<'_>) -> Result<(), CopyStop> {
-        self.end(false, talk)
+    /// Sends bytes that were read at `offset`. Holes among them stay holes, because the file would
+    /// otherwise need more space on the target than here.
+    fn send_around_holes(
+        &self,
+        offset: u64,
+        bytes: Vec<u8>,
+        talk: &mut Conversation<'_>,
+    ) -> Result<(), CopyStop> {
+        let (file, page_bytes) = (|| self.place.clone(), self.geometry.page_bytes() as usize);
+        let mut holes = Vec::new();
+        if self.status.allocated < self.size() && !mutant::active(Mutant::FileHolesFilled) {
+            for (page, at) in bytes.chunks(page_bytes).zip((offset..).step_by(page_bytes)) {
+                holes.push(is_zero(page) && self.open.next_data(at)? != Some(at));
+            }
+        }
+        if !holes.contains(&true) {
+            return talk.send_step(&ResyncStep::Write { file: file(), offset }, bytes);
+        }
+        let mut start = 0;
+        for run in holes.chunk_by(|one, next| one == next) {
+            let part = &bytes[start..bytes.len().min(start + run.len() * page_bytes)];
+            let (file, offset, len) = (file(), offset + start as u64, part.len() as u64);
+            match run[0] {
+                true => talk.send_step(&ResyncStep::Zero { file, offset, len }, Vec::new())?,
+                false => talk.send_step(&ResyncStep::Write { file, offset }, part.to_vec())?,
+            }
+            start += part.len();
+        }
+        Ok(())
     }
 
-    /// Finishes a file after all its regions were compared. The list of extended attributes is sent
-    /// even if it is empty. That removes any inherited attributes that an interrupted resync has
-    /// left on the target's file.
-    pub(super) fn finish_all(&self, talk: &mut Conversation<'_>) -> Result<(), CopyStop> {
-        self.end(true, talk)
+    /// Finishes a file that the target already had. The list of extended attributes is sent even if
+    /// it is empty. The file may have lost its capabilities here without any change of its bytes,
+    /// and an interrupted resync may have left inherited attributes on the target.
+    pub(super) fn finish(&self, talk: &mut Conversation<'_>) -> Result<(), CopyStop> {
+        self.end(!mutant::active(Mutant::FileCapabilityStays), talk)
     }
 
     /// Sends the file's size and attributes. The extended attributes are sent last, because a write
@@ -287,4 +314,8 @@ impl CopiedFile {
         }
         talk.send_step(&ResyncStep::Xattrs { at: self.place.clone() }, encode_xattrs(&xattrs))
     }
+}
+
+fn is_zero(bytes: &[u8]) -> bool {
+    bytes.chunks(256).all(|part| part.iter().fold(0, |any, byte| any | byte) == 0)
 }

@@ -4,7 +4,10 @@
 
 use std::{collections::HashMap, fmt, io};
 
-use havre_core::replication::item::{ResyncStep, StepAnswer};
+use havre_core::replication::{
+    item::{ResyncStep, StepAnswer},
+    record::Location,
+};
 
 /// The channel to the target's [`ResyncTarget`](super::ResyncTarget).
 pub trait StepLink {
@@ -37,6 +40,15 @@ pub enum CopyStop {
 impl CopyStop {
     pub(super) const MISFIT: Self = Self::Peer("the reply does not match the request");
     pub(super) const VANISHED: Self = Self::Peer("an entry that existed a moment ago is missing");
+
+    /// Returns a function that adds the name of an entry to the error from reading it.
+    pub(super) fn at(place: &Location) -> impl Fn(io::Error) -> Self {
+        move |error| {
+            let (path, number) = (place.path.escape_ascii(), u16::from(place.root) + 1);
+            let text = format!("`{path}` in directory {number}: {error}");
+            Self::Local(io::Error::new(error.kind(), text))
+        }
+    }
 }
 
 impl From<io::Error> for CopyStop {

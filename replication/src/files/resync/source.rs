@@ -2,7 +2,7 @@
 //! differs, and sends the differences.
 //!
 //! `source/directories.rs` handles directories, `source/linked.rs` handles hard links, and
-//! `content.rs` handles the content of a file.
+//! `content.rs` handles the content of a file. `source/pruning.rs` frees space on the target.
 
 use std::{collections::HashMap, iter::successors};
 
@@ -11,7 +11,7 @@ use havre_core::{
     replication::{
         item::{DirtyItem, ListedEntry, MissingPart, ResyncStep, StepAnswer},
         record::Location,
-        stream::STREAM_PROTOCOL_LINKS,
+        stream::{STREAM_PROTOCOL_LINKS, STREAM_PROTOCOL_PRUNING},
     },
 };
 
@@ -25,12 +25,14 @@ use crate::{
     files::{
         directories::ReplicatedDirectories,
         history::{ChangeCount, ChangeCounter, CopyRequest},
+        surplus::SurplusQueue,
     },
     fs::{InodeKind, InodeStatus, found},
 };
 
 pub(crate) mod directories;
 mod linked;
+mod pruning;
 #[cfg(test)]
 mod tests;
 
@@ -57,6 +59,9 @@ pub struct ResyncSource {
     counter: ChangeCounter,
     /// Whether the target supports the steps that were added in version 4 of the stream protocol.
     is_exact: bool,
+    /// Whether the target supports the steps that were added in version 6.
+    can_prune: bool,
+    surplus: SurplusQueue,
     /// The trees and large files that were copied completely. Changes are numbered, and the value
     /// is the last change that the copied data certainly include.
     whole: HashMap<Location, ChangeCount>,
@@ -73,8 +78,9 @@ impl ResyncSource {
     /// the nodes have agreed on.
     pub fn new(places: ReplicatedDirectories, counter: ChangeCounter, protocol: u16) -> Self {
         let is_exact = protocol >= STREAM_PROTOCOL_LINKS;
-        let (whole, listed, changed) = Default::default();
-        Self { places, counter, is_exact, whole, listed, changed, links: KnownLinks::default() }
+        let can_prune = protocol >= STREAM_PROTOCOL_PRUNING;
+        let (surplus, whole, listed, changed, links) = Default::default();
+        Self { places, counter, is_exact, can_prune, surplus, whole, listed, changed, links }
     }
 
     /// Sends the hints before anything is copied. Hints are renames and links, which the target
@@ -109,6 +115,8 @@ impl ResyncSource {
         let mut talk = Conversation::new(link);
         let is_region = |request: &CopyRequest| matches!(request.item, DirtyItem::Region { .. });
         for run in requests.chunk_by(|one, next| is_region(one) && is_region(next)) {
+            self.surplus = run[0].surplus.clone();
+            self.prune(&mut talk)?;
             // Drop the cached descriptors. An item refers to a path, but a descriptor stays with
             // its directory when that directory is renamed.
             self.places.forget_parents();
@@ -168,7 +176,7 @@ impl ResyncSource {
     fn open(&self, place: &Location) -> Result<Option<CopiedFile>, CopyStop> {
         let file =
             |(open, status)| CopiedFile::new(place.clone(), open, status, self.places.geometry());
-        Ok(open_file(&self.places, place)?.map(file))
+        Ok(open_file(&self.places, place).map_err(CopyStop::at(place))?.map(file))
     }
 
     /// Returns whether a file must be handled by `source/linked.rs`.
@@ -227,6 +235,7 @@ impl ResyncSource {
         depth: CopyDepth,
         talk: &mut Conversation<'_>,
     ) -> Result<(), CopyStop> {
+        self.prune(talk)?;
         let upto = self.counter.now();
         let Some(file) = self.open(place)? else {
             return self.replace(place, InodeKind::File, talk);
@@ -243,7 +252,7 @@ impl ResyncSource {
         }
         file.compare_rest(talk)?;
         self.note_whole_file(&file, upto);
-        file.finish_all(talk)
+        file.finish(talk)
     }
 
     /// Handles a path at which one node lacked an entry of the `expected` kind. If this node has
@@ -289,7 +298,7 @@ impl ResyncSource {
     fn describe(&mut self, at: &Location) -> Result<Option<(ListedEntry, InodeStatus)>, CopyStop> {
         let described = self.places.entry(at).and_then(|(dir, name)| entry_at((&*dir, name), None));
         let unnamed = |(entry, status)| (ListedEntry { name: Vec::new(), ..entry }, status);
-        Ok(found(described)?.map(unnamed))
+        Ok(found(described).map_err(CopyStop::at(at))?.map(unnamed))
     }
 
     /// Ensures that the target has this entry, with the same attributes.
@@ -356,6 +365,7 @@ impl ResyncSource {
     ) -> Result<(), CopyStop> {
         match want {
             MissingPart::Content => {
+                self.prune(talk)?;
                 let upto = self.counter.now();
                 let Some(file) = self.open(place)? else { return self.gone(place, talk) };
                 self.note_whole_file(&file, upto);

@@ -28,10 +28,14 @@ use crate::{
 };
 
 mod linked;
+mod pruning;
 mod writing;
 
 pub(in crate::files) use self::writing::set_attributes;
-use self::{linked::LinkGroups, writing::RewrittenFile};
+use self::{
+    linked::LinkGroups,
+    writing::{RewrittenFile, is_running},
+};
 
 /// The mode of a file until it is complete.
 const PRIVATE: u16 = 0o600;
@@ -108,6 +112,12 @@ impl ResyncTarget {
                     .list(SecondaryCopy { places, dirty }, directory, after, *ends, entries)
                     .map(Some);
             }
+            ResyncStep::Outline { directory, after, ends, entries } => {
+                let copy = SecondaryCopy { places, dirty };
+                return self.outline(copy, directory, after, *ends, entries).map(Some);
+            }
+            ResyncStep::Shrink(file) => self.shrink(SecondaryCopy { places, dirty }, file)?,
+            ResyncStep::Vacate { at } => self.vacate(SecondaryCopy { places, dirty }, at)?,
             ResyncStep::Inspect { at, entry } => {
                 return self.inspect(places, dirty, at, entry).map(Some);
             }
@@ -121,20 +131,14 @@ impl ResyncTarget {
                 let is_single = self.is_exact
                     && matches!(step, ResyncStep::Compare { .. })
                     && !mutant::active(Mutant::FileWrittenThroughLink);
-                let found = open_file(places, file)?.filter(|it| !(is_single && it.1.is_linked()));
+                let must_go = |it: &InodeStatus| it.is_linked() || is_running(places, file);
+                let found = open_file(places, file)?.filter(|it| !(is_single && must_go(&it.1)));
                 if is_single {
                     self.links.forget(file);
                 }
                 let Some(found) = found else { return Ok(Some(StepAnswer::Absent)) };
-                return self
-                    .compare(
-                        places,
-                        file,
-                        found,
-                        FileRegion { size: *size, index: *index },
-                        digests,
-                    )
-                    .map(Some);
+                let region = FileRegion { size: *size, index: *index };
+                return self.compare(places, file, found, region, digests).map(Some);
             }
             ResyncStep::Renamed { from, to } => self.renamed(places, from, to)?,
             ResyncStep::Linked { from, to } => linked(places, from, to)?,
@@ -216,7 +220,7 @@ impl ResyncTarget {
         let done = from_dir.rename(from_name, (&*to_dir, to_name), RenameMode::NoReplace);
         tolerating(
             &[ErrorKind::NotFound, ErrorKind::AlreadyExists, ErrorKind::InvalidInput],
-            done,
+            unless_full(done),
         )?;
         places.forget_parents();
         Ok(())
@@ -231,19 +235,9 @@ impl ResyncTarget {
         entries: &[ListedEntry],
     ) -> io::Result<StepAnswer> {
         let Some(dir) = found(places.directory(directory))? else { return Ok(StepAnswer::Absent) };
-        let last = entries.last().map_or(after, |entry| entry.name.as_slice());
-        if ends || last > after {
-            let own = match self.listed.take() {
-                Some((known, own)) if known == *directory && !after.is_empty() => own,
-                _ => dir.entries()?.into_iter().map(|(name, _)| name).collect(),
-            };
-            let later = &own[own.partition_point(|name| name.as_slice() <= after)..];
-            for name in later.iter().take_while(|name| ends || name.as_slice() <= last) {
-                if entries.binary_search_by(|entry| entry.name.cmp(name)).is_err() {
-                    self.discard(places, dirty, &directory.join(name))?;
-                }
-            }
-            self.listed = (!ends).then(|| (directory.clone(), own));
+        let names = Vec::from_iter(entries.iter().map(|entry| &entry.name[..]));
+        for place in self.unlisted((directory, &*dir), after, ends, &names)? {
+            self.discard(places, dirty, &place)?;
         }
         let places_of = entries.iter().map(|entry| (directory.join(&entry.name), entry)).zip(0..);
         let is_due = |((place, entry), _): &((Location, &ListedEntry), u32)| {
@@ -493,7 +487,12 @@ fn linked(places: &mut ReplicatedDirectories, from: &Location, to: &Location) ->
         return Ok(());
     };
     let done = from_dir.link(from_name, (&*to_dir, to_name));
-    tolerating(&[NotFound, AlreadyExists, PermissionDenied, TooManyLinks], done)
+    tolerating(&[NotFound, AlreadyExists, PermissionDenied, TooManyLinks], unless_full(done))
+}
+
+/// Ignores a lack of space in an optional step, so that the steps that free space are reached.
+fn unless_full(done: io::Result<()>) -> io::Result<()> {
+    tolerating(&[ErrorKind::StorageFull, ErrorKind::QuotaExceeded], done)
 }
 
 fn tolerating(kinds: &[ErrorKind], done: io::Result<()>) -> io::Result<()> {
@@ -555,5 +554,6 @@ fn set_entry_attributes(
 fn set_xattrs(places: &mut ReplicatedDirectories, at: &Location, payload: &[u8]) -> io::Result<()> {
     let wanted = decode_xattrs(payload).ok_or(ErrorKind::InvalidInput)?;
     let (dir, name) = places.entry(at)?;
-    fs::set_xattrs(&*dir, name, &wanted)
+    // The entry may have been pruned since it was listed. It is then dirty again.
+    found(fs::set_xattrs(&*dir, name, &wanted)).map(drop)
 }

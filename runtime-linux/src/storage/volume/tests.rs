@@ -18,6 +18,7 @@ mod quarantine;
 mod random;
 mod resync;
 mod returning;
+mod room;
 mod source;
 mod streams;
 mod times;

@@ -2,7 +2,7 @@
 
 use std::{io, os::unix::fs::MetadataExt as _, path::Path};
 
-use havre_core::config::module::ReplicatedConfig;
+use havre_core::{config::module::ReplicatedConfig, replication::record::Location};
 use havre_runtime::volume::room;
 use rustix::fs::{Mode, OFlags, StatVfsMountFlags};
 
@@ -73,35 +73,44 @@ pub(super) fn check_limits() -> Result<(), VolumeError> {
     }
 }
 
-/// Explains a failed write to a replicated directory. Returns `otherwise` if the error has no
-/// specific explanation.
+/// Explains a failed change of the entry `place` on a secondary. Uses `otherwise` if the error has
+/// no specific explanation.
 pub(super) fn describe_disk_error(
     settings: &VolumeSettings,
     error: &io::Error,
+    place: Option<Location>,
     otherwise: String,
 ) -> String {
-    let places: Vec<_> =
-        settings.rfs.directories.iter().map(|d| d.dir.display().to_string()).collect();
-    let places = places.join(", ");
-    let mut directories = settings.rfs.directories.iter().map(|config| &config.dir);
+    let all = settings.rfs.directories.iter().zip(0..=u8::MAX);
+    let affected = all.filter(|(_, root)| place.as_ref().is_none_or(|it| it.root == *root));
+    let directories = Vec::from_iter(affected.map(|(config, _)| &config.dir));
+    let places = Vec::from_iter(directories.iter().map(|dir| dir.display().to_string())).join(", ");
+    let file = match place.filter(|it| !it.path.is_empty()) {
+        Some(it) => format!("{places}/{}", String::from_utf8_lossy(&it.path).escape_debug()),
+        None => places.clone(),
+    };
+    let no_room = |remedy| {
+        format!(
+            "no room for this copy of {file}: {remedy}, or delete replicated files on the \
+             primary; replication then resumes automatically"
+        )
+    };
     match error.kind() {
-        io::ErrorKind::StorageFull
-            if let Some(full) = directories.find(|dir| room::is_out_of_inodes(dir)) =>
-        {
-            let (place, remedy) = (full.display(), room::remedy(full));
-            format!(
-                "no room for this copy of {place}: {remedy}; replication then resumes \
-                 automatically"
-            )
+        io::ErrorKind::StorageFull if directories.iter().any(|dir| room::is_out_of_inodes(dir)) => {
+            no_room("its file system has run out of inodes (see `df -i`): enlarge it")
         }
-        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => format!(
-            "no room for this copy of {places}: free some space on its file system (or raise the \
-             quota); replication then resumes automatically"
+        io::ErrorKind::StorageFull => {
+            no_room("enlarge its file system, free space outside the replicated directory")
+        }
+        io::ErrorKind::QuotaExceeded => no_room("raise the quota"),
+        io::ErrorKind::ExecutableFileBusy => format!(
+            "{file} cannot be changed while it runs as a program on the secondary: a resync will \
+             replace the file"
         ),
         io::ErrorKind::ReadOnlyFilesystem => format!(
             "the file system of {places} is read-only: check the disk and remount it (`mount -o \
              remount,rw`); replication then resumes automatically"
         ),
-        _ => otherwise,
+        _ => format!("{file}: {otherwise}"),
     }
 }

@@ -88,6 +88,10 @@ impl Inodes {
         Self(vec![Arc::new(Inode { links: 1, ..Inode::new(InodeKind::Directory, attributes, 1) })])
     }
 
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Inode> {
+        self.0.iter().map(|inode| &**inode)
+    }
+
     /// Stores an inode under the lowest free number, and returns that number.
     pub(super) fn insert(&mut self, inode: Inode, is_open: impl Fn(usize) -> bool) -> usize {
         let free = (0..self.0.len()).find(|number| self[*number].links == 0 && !is_open(*number));

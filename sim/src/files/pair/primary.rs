@@ -4,6 +4,7 @@
 use havre_core::replication::StoreFailure;
 use std::{
     collections::{BTreeMap, VecDeque},
+    io::ErrorKind,
     time::Duration,
 };
 
@@ -30,6 +31,7 @@ use havre_replication::{
     driver::{SourceDriver, SourceDriverState, SourceLink},
     files::{
         history::CopyRequest,
+        outcome::{CallError, CallProgress, of_failed_call},
         resync::{CopyStop, CopyTally, ResyncSource},
         source::{AppliedChange, FileSource},
     },
@@ -68,7 +70,7 @@ pub(super) struct Primary {
     pub(super) node: FileNode,
     state: SourceDriverState,
     now: Instant,
-    application: SimulatedApplication,
+    pub(super) application: SimulatedApplication,
     pub(super) files: FileSource,
     calls: BTreeMap<RequestTicket, (FileStep, PreparedCall, DirtyRegionSet)>,
     last_ticket: u32,
@@ -176,6 +178,9 @@ impl Primary {
     }
 
     pub(super) fn wait_for_checkpoint(&mut self) {
+        while let Some(closed) = self.files.take_closed(&self.state.machine) {
+            self.input(closed);
+        }
         self.now += CHECKPOINT_PERIOD;
         self.handle_timeout(self.now);
     }
@@ -329,16 +334,24 @@ impl SourceDriver for Primary {
     }
 
     fn apply(&mut self, ticket: RequestTicket) {
-        let (_, call, dirty_regions) = &self.calls[&ticket];
+        let (_, call, dirty_regions) = self.calls.get_mut(&ticket).expect("it was submitted");
         let operation = call.operation();
         self.files.before_change(&self.state.machine, ticket, operation, &mut self.application);
-        let done = self.application.apply(call).ok();
-        let (changes, modified) = (done.map(|_| &call.changes[..]), done.flatten());
+        let done = self.application.apply(call);
+        let failed = |error| of_failed_call(&call.changes, CallProgress::Failed, error);
+        let outcome = match &done {
+            Ok(_) => {
+                self.application.clear_set_id(call);
+                ApplyOutcome::Changed
+            }
+            Err(error) if error.kind() == ErrorKind::StorageFull => failed(CallError::NoRoom),
+            Err(_) => failed(CallError::Rejected),
+        };
+        let (operation, modified) = (call.operation(), done.ok().flatten());
         let change =
-            AppliedChange { ticket, dirty_regions: *dirty_regions, operation, changes, modified };
+            AppliedChange { ticket, dirty_regions: *dirty_regions, operation, outcome, modified };
         self.files.applied(&self.state.machine, change);
-        let applied = if done.is_some() { ApplyOutcome::Changed } else { ApplyOutcome::Refused };
-        self.feed(SourceInput::Applied { ticket, applied });
+        self.report_applied(ticket, outcome);
     }
 
     fn flush(&mut self, _: RequestTicket) {

@@ -83,7 +83,7 @@ impl ResyncSource {
             if !self.is_exact && self.listed.len() < WHOLE_MAX {
                 self.listed.insert(next.directory.clone(), upto);
             }
-            let entries = dir.entries()?;
+            let entries = dir.entries().map_err(CopyStop::at(&next.directory))?;
             if next.depth == CopyDepth::Fresh {
                 self.fill(&next.directory, &*dir, entries, &mut due, talk)?;
             } else {
@@ -183,8 +183,11 @@ impl ResyncSource {
         place: &Location,
         talk: &mut Conversation<'_>,
     ) -> Result<bool, CopyStop> {
+        self.prune(talk)?;
         let upto = self.counter.now();
-        let single = open_file_at((dir, name))?.filter(|(_, status)| status.links == 1);
+        let single = open_file_at((dir, name))
+            .map_err(CopyStop::at(place))?
+            .filter(|(_, status)| status.links == 1);
         let Some((open, status)) = single else { return Ok(false) };
         let file = CopiedFile::new(place.clone(), open, status, self.places.geometry());
         self.note_whole_file(&file, upto);
@@ -225,7 +228,8 @@ impl ResyncSource {
             {
                 let place = due.directory.join(&name);
                 let is_directory = |it: &InodeStatus| it.kind == InodeKind::Directory;
-                let described = found(entry_at((dir, &name), digests))?.filter(|(_, status)| {
+                let described = found(entry_at((dir, &name), digests));
+                let described = described.map_err(CopyStop::at(&place))?.filter(|(_, status)| {
                     !self.places.excludes_as(&place, || is_directory(status))
                 });
                 match described {

@@ -80,6 +80,7 @@ impl ResyncSource {
         talk: &mut Conversation<'_>,
     ) -> Result<(), CopyStop> {
         for some in names.chunks(PENDING_REQUESTS_MAX) {
+            self.prune(talk)?;
             let mut asked = Vec::new();
             for place in some {
                 asked.extend(self.ask_link(place, self.open(place)?, talk)?);
@@ -226,12 +227,7 @@ impl ResyncSource {
         if !self.links.announced.insert(file) {
             return Ok(());
         }
-        let mut names = self.names_of(place, file)?;
-        if names.len() < status.links as usize && !self.links.index.is_walked(place.root) {
-            self.walk(file, talk)?;
-            names = self.names_of(place, file)?;
-        }
-        let mut names = names.into_iter().peekable();
+        let mut names = self.all_names(place, status, talk)?.into_iter().peekable();
         while names.peek().is_some() {
             let mut bytes = 0;
             let mut fits = |name: &Location| {
@@ -243,6 +239,22 @@ impl ResyncSource {
             talk.send_step(&ResyncStep::Names { identity: file.1, names }, Vec::new())?;
         }
         Ok(())
+    }
+
+    /// Returns the names of a file, including `place`. The first call may walk the directory.
+    pub(super) fn all_names(
+        &mut self,
+        place: &Location,
+        status: &InodeStatus,
+        talk: &mut Conversation<'_>,
+    ) -> Result<BTreeSet<Location>, CopyStop> {
+        let file = (place.root, status.identity.inode);
+        let names = self.names_of(place, file)?;
+        if names.len() >= status.links as usize || self.links.index.is_walked(place.root) {
+            return Ok(names);
+        }
+        self.walk(file, talk)?;
+        self.names_of(place, file)
     }
 
     fn names_of(&self, place: &Location, file: (u8, u64)) -> Result<BTreeSet<Location>, CopyStop> {

@@ -19,7 +19,7 @@ use havre_core::{
     },
 };
 
-use super::{ResyncTarget, set_entry_attributes};
+use super::{ResyncTarget, is_running, set_entry_attributes};
 use crate::{
     files::{
         directories::ReplicatedDirectories,
@@ -200,6 +200,7 @@ impl ResyncTarget {
             if *links as usize == names.len()
                 && best.is_none_or(|(_, best)| rank > best)
                 && has_kind(places, &names[0], entry)?
+                && !(matches!(entry.kind, EntryKind::File { .. }) && is_running(places, &names[0]))
             {
                 best = Some((*identity, rank));
             }

@@ -187,6 +187,11 @@ impl ResyncTarget {
     }
 }
 
+/// Returns whether a regular file is being executed. It then cannot be written, only replaced.
+pub(super) fn is_running(places: &ReplicatedDirectories, file: &Location) -> bool {
+    places.open(file, OpenFor::Writing).is_err_and(|it| it.kind() == ErrorKind::ExecutableFileBusy)
+}
+
 /// Sets a file's owner, mode and modification time. `have` holds the file's current attributes.
 pub(in crate::files) fn set_attributes(
     file: &dyn FileHandle,

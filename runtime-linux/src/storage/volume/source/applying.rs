@@ -12,11 +12,10 @@ use havre_core::{
     replication::{
         intent::DirtyRegionSet,
         record::{FileId, FileTime, ReplicatedChange},
-        source::{ApplyOutcome, RequestTicket, SourceInput},
+        source::{ApplyOutcome, RequestTicket},
     },
 };
 use havre_replication::{driver::SourceDriver as _, files::source::AppliedChange};
-use havre_runtime::system::storage::is_disk_failure;
 
 use super::{PendingOperation, SourceDataPath};
 use crate::{
@@ -91,17 +90,11 @@ impl SourceDataPath {
             _ => files.apply(operation),
         };
         self.flushing.changed();
-        // A failed direct write may have changed more bytes than its repetition through the cache.
-        let is_torn = direct == Some(DirectOutcome::Failed)
-            && (applied.error().is_some() || applied.payload().len() < len);
-        let ended = match (applied.error(), applied.changes().is_empty() && !is_torn) {
-            (None, _) if !is_torn => ApplyOutcome::Changed,
-            (Some(_), true) => ApplyOutcome::Refused,
-            (Some(error), false) if is_disk_failure(&error.into()) => ApplyOutcome::DiskFailed,
-            _ => ApplyOutcome::Unsure,
+        let outcome = match direct {
+            Some(DirectOutcome::Failed) => applied.effect_after_failed_write(len),
+            _ => applied.effect,
         };
-        let changes = (ended == ApplyOutcome::Changed).then(|| applied.changes());
-        let is_shipped = changes.is_some() && self.state.machine.ships();
+        let is_shipped = outcome == ApplyOutcome::Changed && self.state.machine.ships();
         let modified = is_shipped.then(|| self.time_to_ship(root, &applied)).flatten();
         let operation = applied.operation().in_directory(root);
         if operation
@@ -111,16 +104,13 @@ impl SourceDataPath {
         {
             self.verification.names_moved();
         }
-        let change = AppliedChange { ticket, dirty_regions, operation, changes, modified };
+        let change = AppliedChange { ticket, dirty_regions, operation, outcome, modified };
         self.files.applied(&self.state.machine, change);
         self.pending.insert(ticket, PendingOperation::Done(root, applied));
-        if ended == ApplyOutcome::Changed && direct != Some(DirectOutcome::Written) {
+        if outcome == ApplyOutcome::Changed && direct != Some(DirectOutcome::Written) {
             self.hurry(ticket);
         }
-        self.feed(SourceInput::Applied { ticket, applied: ended });
-        if ended == ApplyOutcome::Unsure {
-            self.give_up_stream("an operation failed halfway".into());
-        }
+        self.report_applied(ticket, outcome);
     }
 
     fn time_to_ship(&mut self, root: u8, applied: &AppliedOperation) -> Option<(FileId, FileTime)> {

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use havre_core::{effect::VolumeEvent, replication::record::FileId};
-use havre_replication::files::bindings::global;
+use havre_replication::{driver::SourceDriver as _, files::bindings::global};
 
 use super::SourceDataPath;
 use crate::fuse::{Interceptor, Operation, ServedFiles, TurnOutcome};
@@ -56,13 +56,17 @@ impl SourceDataPath {
         active
     }
 
-    /// Applies the modification times that the FUSE sessions have deferred.
+    /// Applies the modification times that the FUSE sessions have deferred, and lets the target
+    /// close the files that are no longer used.
     pub(super) fn settle_times(&mut self) {
         for index in 0..self.sessions.len() {
             self.intake.root = u8::try_from(index).unwrap_or(u8::MAX);
             self.sessions[index].settle(&mut self.intake);
         }
         self.take_intake();
+        while let Some(closed) = self.files.take_closed(&self.state.machine) {
+            self.input(closed);
+        }
     }
 
     fn take_intake(&mut self) {

@@ -8,7 +8,9 @@
 use std::{ops::Range, os::fd::AsFd as _, sync::Arc};
 
 use bytes::BytesMut;
-use havre_core::replication::{StoreFailure, stream::StreamElement, target::TargetInput};
+use havre_core::replication::{
+    StoreFailure, record::FileId, stream::StreamElement, target::TargetInput,
+};
 use havre_replication::{driver::TargetDriver as _, files::target::ElementFailure, fs::Handle};
 
 use super::{TargetDataPath, WaitingElement};
@@ -20,6 +22,7 @@ use crate::storage::volume::{
 
 /// A write whose data is still in the buffer that received it.
 pub(super) struct ReceivedWrite {
+    id: FileId,
     file: Handle,
     offset: u64,
     input: Arc<BytesMut>,
@@ -56,7 +59,9 @@ impl TargetDataPath {
         }
         let write = self.files.plain_write(element);
         let admission = match &write {
-            Some((file, offset)) => self.direct.admit(descriptor(&**file).as_fd(), *offset, bytes),
+            Some((_, file, offset)) => {
+                self.direct.admit(descriptor(&**file).as_fd(), *offset, bytes)
+            }
             None => {
                 self.direct.wait_for_all();
                 None
@@ -64,11 +69,11 @@ impl TargetDataPath {
         };
         self.take_direct_writes();
         self.lost_write.clone().map_or(Ok(()), Err)?;
-        let Some((admission, (file, offset))) = admission.zip(write) else {
+        let Some((admission, (id, file, offset))) = admission.zip(write) else {
             return self.carry_out(element, bytes);
         };
         let (input, payload) = (Arc::clone(input), payload.clone());
-        self.direct.queue(admission, ReceivedWrite { file, offset, input, payload });
+        self.direct.queue(admission, ReceivedWrite { id, file, offset, input, payload });
         Ok(())
     }
 
@@ -82,7 +87,8 @@ impl TargetDataPath {
                 && let Err(error) = write.file.write_at(write.bytes(), write.offset)
             {
                 let text = format!("Write at offset {}: {error}", write.offset);
-                let error = self.describe_failure(ElementFailure { text, cause: Some(error) });
+                let (cause, place) = (Some(error), self.files.applier.name_of(write.id));
+                let error = self.describe_failure(ElementFailure { text, cause, place });
                 self.lost_write = Some(StoreFailure(error.clone()));
                 self.feed(TargetInput::Spoiled { error });
             }
@@ -113,9 +119,12 @@ impl TargetDataPath {
         Ok(())
     }
 
-    fn describe_failure(&mut self, ElementFailure { text, cause }: ElementFailure) -> String {
+    fn describe_failure(
+        &mut self,
+        ElementFailure { text, cause, place }: ElementFailure,
+    ) -> String {
         let Some(error) = cause else { return text };
         let question = self.ask_for_room(&error);
-        question.unwrap_or_else(|| usable::describe_disk_error(&self.settings, &error, text))
+        question.unwrap_or_else(|| usable::describe_disk_error(&self.settings, &error, place, text))
     }
 }

@@ -91,7 +91,7 @@ fn a_full_disk_on_the_target_stops_replication_but_not_the_application() {
         }
     });
     let reason = pair.source.wait_lost();
-    assert!(reason.contains("no room for this copy"), "{reason}");
+    assert!(reason.contains("no room for this copy") && reason.contains("/big: "), "{reason}");
     pair.standalone();
     ended(writer);
     let closed = pair.target.ask(VolumeRequest::Close { clean: false });

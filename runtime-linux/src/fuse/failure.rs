@@ -1,0 +1,119 @@
+//! Handles failed operations, which may have changed the backing directory all the same.
+
+use havre_core::replication::source::ApplyOutcome;
+use havre_replication::files::outcome::{CallError, CallProgress, of_failed_call};
+use havre_runtime::system::storage::is_disk_failure;
+use rustix::io::Errno;
+
+use super::{
+    AppliedOperation, Operation, ServedFiles, action::FileAction, notices::Notice,
+    perform::ActionOutcome,
+};
+
+fn kind_of(error: Errno) -> CallError {
+    match error {
+        Errno::NOSPC | Errno::DQUOT => CallError::NoRoom,
+        Errno::NOENT
+        | Errno::EXIST
+        | Errno::NOTEMPTY
+        | Errno::NOTDIR
+        | Errno::ISDIR
+        | Errno::NAMETOOLONG
+        | Errno::ILSEQ
+        | Errno::LOOP
+        | Errno::XDEV
+        | Errno::MLINK
+        | Errno::PERM
+        | Errno::ACCESS
+        | Errno::ROFS
+        | Errno::BUSY
+        | Errno::TXTBSY
+        | Errno::BADF
+        | Errno::STALE
+        | Errno::INVAL
+        | Errno::OPNOTSUPP
+        | Errno::NOSYS
+        | Errno::FBIG
+        | Errno::OVERFLOW
+        | Errno::NODATA
+        | Errno::RANGE
+        | Errno::TOOBIG => CallError::Rejected,
+        _ if is_disk_failure(&error.into()) => CallError::DiskBroken,
+        _ => CallError::Other,
+    }
+}
+
+impl Operation {
+    /// Returns what the operation counts as. If it has failed, no change remains to be sent.
+    pub(super) fn conclude(&mut self, error: Option<Errno>) -> ApplyOutcome {
+        let Some(error) = error else { return ApplyOutcome::Changed };
+        of_failed_call(&std::mem::take(&mut self.changes), self.progress, kind_of(error))
+    }
+}
+
+impl AppliedOperation {
+    /// Returns the effect of a write that has repeated a failed direct write of `len` bytes. The
+    /// direct write may have changed more bytes than its repetition.
+    pub fn effect_after_failed_write(&self, len: usize) -> ApplyOutcome {
+        let error = match self.outcome {
+            Err(error) | Ok(ActionOutcome::Partly(error)) => kind_of(error),
+            Ok(_) if self.payload().len() < len => CallError::Other,
+            Ok(_) => return ApplyOutcome::Changed,
+        };
+        of_failed_call(self.changes(), CallProgress::Changed, error)
+    }
+}
+
+impl ServedFiles {
+    /// Undoes the side effects of a failed write or `fallocate`, of which neither the kernel's FUSE
+    /// cache nor the peer knows. Such a call removes the file's capabilities before it fails, and
+    /// ext4 may leave the file longer than its former `size`.
+    pub(super) fn undo_failed_call(
+        &mut self,
+        operation: &mut Operation,
+        node: u64,
+        size: Option<u64>,
+    ) -> Result<(), Errno> {
+        operation.progress = CallProgress::Changed;
+        if let Some(size) = size
+            && self.tree.stat_untimed(node)?.stx_size != size
+        {
+            rustix::fs::ftruncate(&*self.tree.handle(node)?, size)?;
+        }
+        self.tree.restore_capability(node)?;
+        operation.progress = CallProgress::Failed;
+        Ok(())
+    }
+
+    /// Makes the kernel drop cached data that may differ from the backing file after a failure.
+    /// Returns `true` if the reply is taken care of too.
+    pub(super) fn expire_after_failure(
+        &mut self,
+        operation: &Operation,
+        effect: ApplyOutcome,
+        error: Errno,
+    ) -> bool {
+        match (&operation.action, operation.range.clone(), operation.unique) {
+            (FileAction::Write { node, cached: true, .. }, Some(bytes), _) => {
+                self.notices.send(Notice::Refused { stale: (*node, bytes) })
+            }
+            _ if effect != ApplyOutcome::Unsure => {}
+            (
+                FileAction::Allocate { stretch, .. } | FileAction::CopyRange { to: stretch, .. },
+                Some(bytes),
+                Some(unique),
+            ) => {
+                let stale = (stretch.node, bytes);
+                self.notices.send(Notice::AnswerFailure { unique, error, stale });
+                return true;
+            }
+            // These replies cannot wait, because the kernel blocks write-back or holds pages until
+            // they arrive.
+            (FileAction::SetAttributes { node, .. } | FileAction::Write { node, .. }, ..) => {
+                self.notices.send(Notice::Outdated { node: *node })
+            }
+            _ => {}
+        }
+        false
+    }
+}

@@ -1,0 +1,114 @@
+//! Tests with disks that have little room, and with files that are in use on the target.
+
+use std::{
+    fs::{self, File},
+    os::unix::fs::{FileExt as _, PermissionsExt as _, fchown},
+    process::{Command, Stdio},
+};
+
+use havre_core::config::module::{BarrierAcknowledgement::Durable, WriteMode};
+use havre_harness::need;
+use havre_replication::fs::{ITSELF, set_xattrs};
+use rustix::{fs::FallocateFlags, io::Errno};
+
+use super::{Pair, TestVolume, faults::SmallDisk, pattern, write_synced};
+use crate::storage::volume::{fs::root_handle, testkit::until};
+
+fn served_from(disk: &SmallDisk) -> Pair {
+    let mut pair = Pair::new(Durable, WriteMode::Back);
+    let listen = pair.source.settings.listen;
+    pair.source = TestVolume::new(disk.mount.clone(), Durable, WriteMode::Back, listen);
+    pair.source.boot();
+    pair.serve();
+    pair.admit(true);
+    pair.follow();
+    pair.in_sync();
+    pair
+}
+
+fn resync(pair: &mut Pair) {
+    pair.target.crash();
+    pair.standalone();
+    pair.admit(false);
+    pair.follow();
+    pair.in_sync();
+}
+
+#[test]
+fn after_a_call_fails_halfway_the_cache_and_both_copies_agree() {
+    need::root();
+    let disk = SmallDisk::new(16 << 20);
+    let mut pair = served_from(&disk);
+    let path = pair.source.path("image");
+    write_synced(&path, &pattern(1 << 20, 1));
+    let file = File::options().write(true).open(&path).expect("open");
+    let zeroed = rustix::fs::fallocate(&file, FallocateFlags::ZERO_RANGE, 0, 64 << 20);
+    assert_eq!(zeroed, Err(Errno::NOSPC));
+    let shown = fs::read(&path).expect("read");
+    drop(file);
+    assert!(pair.source.wait_lost().contains("halfway"));
+    resync(&mut pair);
+    assert!(shown == fs::read(pair.target.path("image")).expect("read"), "the cache is stale");
+    pair.assert_equal_at_the_end();
+}
+
+#[test]
+fn a_write_by_root_keeps_the_set_id_bits_on_a_nearly_full_disk() {
+    need::root();
+    let disk = SmallDisk::new(16 << 20);
+    let pair = served_from(&disk);
+    let file = File::create(pair.source.path("program")).expect("create");
+    fchown(&file, Some(1234), None).expect("chown");
+    file.set_permissions(fs::Permissions::from_mode(0o6755)).expect("chmod");
+    file.write_all_at(b"text", 0).and_then(|()| file.sync_all()).expect("write");
+    drop(file);
+    pair.assert_equal_at_the_end();
+}
+
+#[test]
+fn extended_attributes_can_exchange_their_sizes() {
+    need::root();
+    let disk = SmallDisk::formatted(16 << 20, "mkfs.ext4", &["-q", "-F", "-b", "4096"]);
+    let file = root_handle(&disk.mount).and_then(|dir| dir.create(b"f", 0o600)).expect("create");
+    for (a, b) in [(200, 3_000), (3_000, 200)] {
+        let wanted = vec![(b"user.a".to_vec(), vec![1; a]), (b"user.b".to_vec(), vec![2; b])];
+        set_xattrs(&*file, ITSELF, &wanted).expect("they fit");
+        assert_eq!(file.xattrs(ITSELF).expect("read"), wanted);
+    }
+}
+
+#[test]
+fn programs_that_run_on_the_target_are_deleted_and_replaced() {
+    need::root();
+    let mut pair = Pair::running(Durable, WriteMode::Back);
+    let names = ["deleted", "single", "linked"];
+    for name in names {
+        fs::copy("/bin/sh", pair.source.path(name)).expect("copy");
+    }
+    fs::hard_link(pair.source.path("linked"), pair.source.path("other")).expect("link");
+    // The target closes its files, so that they can be executed.
+    pair.target.crash();
+    pair.source.wait_lost();
+    resync(&mut pair);
+    let run = |name| {
+        // A child of a parallel test may hold an inherited descriptor for a moment.
+        let mut program = None;
+        until("the program's start", || {
+            program = Command::new(pair.target.path(name)).stdin(Stdio::piped()).spawn().ok();
+            program.is_some()
+        });
+        program
+    };
+    let programs = names.map(run);
+    fs::remove_file(pair.source.path("deleted")).expect("unlink");
+    for name in &names[1..] {
+        fs::write(pair.source.path(name), name).expect("write");
+    }
+    let reason = pair.source.wait_lost();
+    assert!(reason.contains("/single cannot be changed"), "{reason}");
+    resync(&mut pair);
+    pair.assert_equal_at_the_end();
+    for mut program in programs.into_iter().flatten() {
+        program.wait().expect("it ends with its input");
+    }
+}
