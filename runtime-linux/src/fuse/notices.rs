@@ -49,7 +49,7 @@ pub(super) enum Notice {
     /// Drops stale bytes from the page cache, then replies to the write that replaced them.
     AnswerWrite { unique: u64, written: u32, stale: InodeRange },
     /// Drops the bytes that a failed call may have changed, then replies with its error.
-    AnswerFailure { unique: u64, error: rustix::io::Errno, stale: InodeRange },
+    AnswerFailure { unique: u64, error: Errno, stale: InodeRange },
     /// A write of these bytes has failed, so neither server has them. Drops them from the page
     /// cache.
     Refused { stale: InodeRange },
@@ -69,15 +69,22 @@ pub(super) enum Notice {
 pub(super) struct NoticeSender {
     device: Arc<FuseDevice>,
     thread: Option<Sender<Notice>>,
+    /// Names have their own thread. Their notices wait for a directory's lock, and its holder may be
+    /// waiting for a writer whose reply is a later notice.
+    names_thread: Option<Sender<Notice>>,
 }
 
 impl NoticeSender {
     pub(super) fn new(device: &Arc<FuseDevice>) -> Self {
-        Self { device: Arc::clone(device), thread: None }
+        Self { device: Arc::clone(device), thread: None, names_thread: None }
     }
 
     pub(super) fn send(&mut self, notice: Notice) {
-        let thread = self.thread.get_or_insert_with(|| {
+        let slot = match notice {
+            Notice::OutdatedName { .. } => &mut self.names_thread,
+            _ => &mut self.thread,
+        };
+        let thread = slot.get_or_insert_with(|| {
             let (sender, notices) = channel();
             let device = Arc::clone(&self.device);
             let name = "havre-notices".to_owned();
@@ -92,7 +99,7 @@ impl NoticeSender {
         if let Err(error) = thread.send(notice) {
             // Without the thread, reply anyway. A stale cache is better than a blocked writer.
             answer(&self.device, &error.0);
-            self.thread = None;
+            *slot = None;
         }
     }
 }
