@@ -316,3 +316,23 @@ fn the_frozen_copy_gives_way_to_replication() {
     assert_eq!(site.pair.wait_until_whole(Duration::ZERO).ok(), Some(0));
     assert!(!site.does(1, "log").contains("No space"));
 }
+
+#[test]
+fn a_restore_neither_saves_the_mounts_of_a_chroot_nor_fails_on_them() {
+    need::root();
+    let site = BackupSite::with_ledger(Disks::Directories);
+    site.does(0, "backup now --name early");
+    site.shell(0, "mkdir -p jail/dev; touch jail/dev/stored; sync jail/dev");
+    for (node, command) in [(1, "stop"), (1, "waitstop"), (0, "stop"), (0, "waitstop")] {
+        site.does(node, command);
+    }
+    for node in [0, 1] {
+        site.shell(node, "mount -t tmpfs t jail/dev; touch jail/dev/mounted");
+        site.does(node, "start");
+    }
+    site.pair.wait_until_whole(LIMIT).expect("both serve");
+    site.does(0, "backup restore --point early --yes");
+    site.shell(1, "test ! -e jail");
+    site.does(0, "backup restore --point before-restore --no-save --yes");
+    assert_eq!(site.shell(0, "ls jail/dev"), "stored\n");
+}

@@ -161,7 +161,7 @@ impl ModuleRestore<'_> {
         let saver = self.restic.filter(|_| self.saves_first && is_whole);
         if let Some(restic) = saver {
             let point = module.new_point(restic, data, (now_ms(), Some(self.saved_name())), status);
-            let saved = module.store_data(restic, point);
+            let saved = data.with_stopped_data(|| module.store_data(restic, point));
             let saved = saved.and_then(|point| module.store_description(restic, &point));
             saved.context(CANNOT_SAVE)?;
         } else if self.saves_first {

@@ -20,6 +20,7 @@ use super::{
     perform::{ActionOutcome, accept, correct_access},
     tree::{KIND_MASK, REGULAR},
 };
+use crate::storage::volume::system_mounts::despite_mounts;
 
 /// The file-type bits of a character device.
 const CHARACTER_DEVICE: u32 = 0o020_000;
@@ -82,7 +83,7 @@ impl ServedFiles {
             self.keep(number, Some(entry))?;
         }
         let flags = if is_directory { AtFlags::REMOVEDIR } else { AtFlags::empty() };
-        let removed = rustix::fs::unlinkat(&*directory, &*entry.name, flags);
+        let removed = despite_mounts(|| rustix::fs::unlinkat(&*directory, &*entry.name, flags));
         if let Err(error) = operation.progress.note(removed) {
             if orphan {
                 self.release_kept(number);
@@ -137,7 +138,7 @@ impl ServedFiles {
         if self.tree.kind(source).is_ok() {
             self.tree.add_name(source, to.parent, &to.name)?;
         }
-        if let Err(error) = operation.progress.note(call()) {
+        if let Err(error) = operation.progress.note(despite_mounts(call)) {
             if let Some(number) = orphan {
                 self.release_kept(number);
             }

@@ -110,7 +110,7 @@ impl BackedUpData<'_> {
             for directory in &self.directories {
                 let place = || format!("cannot show the frozen copy at {}", directory.display());
                 let root = root_handle(directory).with_context(place)?;
-                let identity = show_frozen_copy(directory, &*root).with_context(place)?;
+                let identity = show(directory, &*root, folder::open_data).with_context(place)?;
                 views.push((directory, root, identity));
             }
             let check = || {
@@ -128,6 +128,21 @@ impl BackedUpData<'_> {
             check()?;
             let result = job();
             check().and(result)
+        })
+    }
+
+    /// Runs `job` on a thread for which each directory shows only its own files, read-only, and not
+    /// the mounts of a chroot in it. The module must be stopped.
+    pub fn with_stopped_data<T: Send>(&self, job: impl FnOnce() -> Result<T> + Send) -> Result<T> {
+        uncovered(&self.directories, || {
+            for directory in &self.directories {
+                root_handle(directory)
+                    .and_then(|root| {
+                        show(directory, &*root, |it| it.open(ITSELF, OpenFor::Entries))
+                    })
+                    .with_context(|| format!("cannot read {}", directory.display()))?;
+            }
+            job()
         })
     }
 
@@ -219,8 +234,13 @@ impl BackedUpData<'_> {
     }
 }
 
-/// Mounts the frozen copy over its directory, and returns the identity of what is shown there.
-fn show_frozen_copy(directory: &Path, root: &dyn FileHandle) -> io::Result<(u64, u64)> {
+/// Mounts the folder that `select` opens over its directory, without the mounts inside it. Returns the
+/// identity of what is shown there.
+fn show(
+    directory: &Path,
+    root: &dyn FileHandle,
+    select: fn(&dyn FileHandle) -> io::Result<Handle>,
+) -> io::Result<(u64, u64)> {
     // Only an attached mount can be cloned, and `root` belongs to a detached one.
     let attached = handle(fs::File::open(directory.join("."))?.into());
     if attached.status(ITSELF)?.identity != root.status(ITSELF)?.identity {
@@ -229,7 +249,7 @@ fn show_frozen_copy(directory: &Path, root: &dyn FileHandle) -> io::Result<(u64,
     let flags = OpenTreeFlags::OPEN_TREE_CLONE
         | OpenTreeFlags::OPEN_TREE_CLOEXEC
         | OpenTreeFlags::AT_EMPTY_PATH;
-    let view = open_tree(descriptor(&*folder::open_data(&*attached)?), c"", flags)?;
+    let view = open_tree(descriptor(&*select(&*attached)?), c"", flags)?;
     // The view is read-only before it is attached, so the daemon never takes it for a way to write.
     restrict(view.as_fd(), StatVfsMountFlags::RDONLY, MountPropagationFlags::PRIVATE)?;
     let flags = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH | MoveMountFlags::MOVE_MOUNT_T_EMPTY_PATH;

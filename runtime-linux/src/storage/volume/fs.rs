@@ -27,7 +27,7 @@ use rustix::{
 pub use self::paths::open_root;
 pub use self::paths::{DIRECTORY, magic_path};
 pub(crate) use self::status::{device, device_number, timestamps};
-use super::unnamed;
+use super::{system_mounts::despite_mounts, unnamed};
 use crate::{
     fuse::pieces::{EarlyWriting, write_at},
     storage::leases::open_unleased,
@@ -140,16 +140,20 @@ impl FileHandle for LinuxHandle {
     }
 
     fn unlink(&self, name: &[u8]) -> io::Result<()> {
-        Ok(rustix::fs::unlinkat(&self.0, name, AtFlags::empty())?)
+        Ok(despite_mounts(|| rustix::fs::unlinkat(&self.0, name, AtFlags::empty()))?)
     }
 
     fn remove_directory(&self, name: &[u8]) -> io::Result<()> {
-        Ok(rustix::fs::unlinkat(&self.0, name, AtFlags::REMOVEDIR).map_err(as_not_empty)?)
+        Ok(despite_mounts(|| rustix::fs::unlinkat(&self.0, name, AtFlags::REMOVEDIR))
+            .map_err(as_not_empty)?)
     }
 
     fn rename(&self, name: &[u8], (to, to_name): EntryOf<'_>, mode: RenameMode) -> io::Result<()> {
-        let rename =
-            |flags| rustix::fs::renameat_with(&self.0, name, descriptor(to), to_name, flags);
+        let rename = |flags| {
+            despite_mounts(|| {
+                rustix::fs::renameat_with(&self.0, name, descriptor(to), to_name, flags)
+            })
+        };
         Ok(match mode {
             RenameMode::Replace => rename(RenameFlags::empty()).map_err(as_not_empty),
             RenameMode::NoReplace => rename(RenameFlags::NOREPLACE),

@@ -229,7 +229,7 @@ pub(super) fn nested_mounts(
     };
     // Returns whether the files of a mount are stored in a replicated place, or need no copy.
     let is_safe = |mount: &MountEntry| match &*mount.kind {
-        _ if mount.read_only || holds_no_data(mount) => true,
+        _ if holds_no_data(mount) => true,
         kind if fuse::is_replicated(kind) => mounts.iter().any(|top| {
             let shown = mount.root.strip_prefix(&top.root).map(|below| top.point.join(below));
             top.device == mount.device

@@ -9,13 +9,19 @@ use std::{
 
 use rustix::{
     fs::{CWD, Mode, OFlags, ResolveFlags, StatVfsMountFlags},
-    mount::{MountPropagationFlags, MoveMountFlags, OpenTreeFlags, move_mount, open_tree},
+    io::Errno,
+    mount::{
+        MountPropagationFlags, MoveMountFlags, OpenTreeFlags, UnmountFlags, mount_change,
+        move_mount, open_tree, unmount,
+    },
+    thread::UnshareFlags,
 };
 
 use super::{
     restrict::restrict,
     ways::{MountEntry, mounts, resolved},
 };
+use crate::process::namespace;
 
 /// The file systems that only show the state of the kernel.
 const KERNEL_KINDS: &str = "binfmt_misc bpf cgroup cgroup2 configfs debugfs devpts devtmpfs efivarfs \
@@ -23,9 +29,11 @@ const KERNEL_KINDS: &str = "binfmt_misc bpf cgroup cgroup2 configfs debugfs devp
 /// A file system in memory is accepted at or below a directory with one of these names.
 const VOLATILE_NAMES: [&str; 6] = ["dev", "proc", "run", "shm", "sys", "tmp"];
 
-/// Returns whether a mount holds no data. `inside` is its path within the replicated directory.
+/// Returns whether the application can store nothing lasting in a mount. `inside` is its path within
+/// the replicated directory.
 pub(super) fn holds_no_data(mount: &MountEntry, inside: &Path) -> bool {
     match &*mount.kind {
+        _ if mount.read_only => true,
         "tmpfs" | "ramfs" => inside.iter().any(|name| VOLATILE_NAMES.iter().any(|it| name == *it)),
         "autofs" => inside.ends_with("binfmt_misc"),
         kind => KERNEL_KINDS.split(' ').any(|known| known == kind),
@@ -78,6 +86,25 @@ impl HiddenMount {
         if let Err(error) = self.tree.and_then(attach) {
             tracing::warn!(place = %self.point.display(), %error, "this mount stays hidden");
         }
+    }
+}
+
+/// Makes a call that removes or renames an entry of a backing directory through descriptors.
+///
+/// The entry may be a mount point that Havre's mount hides, so that nobody can unmount it. Linux
+/// refuses the call only in the namespace of that mount. Elsewhere a rename moves the mount along, and
+/// a removal detaches it. Source: mount_namespaces(7), "Restrictions on mount namespaces".
+pub(crate) fn despite_mounts(call: impl Fn() -> Result<(), Errno> + Sync) -> Result<(), Errno> {
+    match call() {
+        Err(Errno::BUSY) => namespace::on_own_thread(|| {
+            let leave_all_mounts = || -> io::Result<()> {
+                namespace::unshare(UnshareFlags::FS | UnshareFlags::NEWNS)?;
+                mount_change("/", MountPropagationFlags::PRIVATE | MountPropagationFlags::REC)?;
+                Ok(unmount("/", UnmountFlags::DETACH)?)
+            };
+            leave_all_mounts().map_or(Err(Errno::BUSY), |()| call())
+        }),
+        result => result,
     }
 }
 
