@@ -36,8 +36,8 @@ pub fn main() -> ExitCode {
     }
 }
 
-/// Runs a program that the administrator has named, and returns its exit code. The working directory
-/// is entered again, because another mount may be visible there now.
+/// Runs a program that the administrator has named, and returns its exit code. The working
+/// directory is entered again, because another mount may be visible there now.
 pub(crate) fn run_users_program(words: &[OsString], working_directory: &Path) -> Result<ExitCode> {
     let (program, arguments) = words.split_first().context("name a program after --")?;
     let status = Command::new(program).args(arguments).current_dir(working_directory).status();

@@ -50,7 +50,8 @@ pub(super) enum VolumeCommand {
     /// List the virtual disks of this node.
     #[command(after_help = "Example: havre volume list")]
     List(DiskArgs),
-    /// Run a tool, such as xfs_growfs, on the file systems beneath the replicated directories (Linux).
+    /// Run a tool, such as xfs_growfs, on the file systems beneath the replicated directories
+    /// (Linux).
     #[command(
         after_help = "The module keeps running. Only the tool sees the real file systems at \
         the usual paths, so it must not change files there. The exit code is the tool's.\n\

@@ -1,8 +1,8 @@
 //! Opens the *housekeeping folder*, which holds Havre's own files in a replicated directory.
 //!
-//! While the module is stopped, the directory's owner can rename the folder or put something else in
-//! its place, and `chown -R` can give the folder away. The folder is therefore used only through a
-//! handle, and only if it is *private*: it belongs to Havre's user, and nobody else may enter it.
+//! While the module is stopped, the directory's owner can rename the folder or put something else
+//! in its place, and `chown -R` can give the folder away. The folder is therefore used only through
+//! a handle, and only if it is *private*: it belongs to Havre's user, and nobody else may enter it.
 //!
 //! Source: docs/adr/0028-housekeeping-folder.md
 

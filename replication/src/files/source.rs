@@ -177,7 +177,7 @@ impl FileSource {
     }
 
     /// Returns an input that makes the target close unused files, which frees the space of deleted
-    /// files. Call this regularly, because no further change may come to carry that news.
+    /// files. Call this regularly, because no further change may come to carry the list.
     pub fn take_closed(&mut self, machine: &ReplicationSource) -> Option<SourceInput> {
         machine.synchronised().filter(|_| !mutant::active(Mutant::FileClosedWithNextChange))?;
         let mut changes = Vec::new();

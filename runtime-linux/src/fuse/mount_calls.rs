@@ -46,8 +46,8 @@ pub(super) enum MountCall {
     /// Writes back the files of a mount that has the write-back cache. Unlike opening and closing,
     /// this neither triggers a virus scanner nor breaks file leases.
     Flush(Vec<CachedFile>),
-    /// Writes back files by opening and closing each. Without the write-back cache only mapped pages
-    /// can be dirty, and only a close writes them back.
+    /// Writes back files by opening and closing each. Without the write-back cache only mapped
+    /// pages can be dirty, and only a close writes them back.
     Reopen(Vec<CachedFile>),
     OpenFiles(Vec<CachedFile>),
     /// Waits for the writes that are in progress on the opened files, and writes these files back.

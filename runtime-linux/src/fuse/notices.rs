@@ -69,8 +69,8 @@ pub(super) enum Notice {
 pub(super) struct NoticeSender {
     device: Arc<FuseDevice>,
     thread: Option<Sender<Notice>>,
-    /// Names have their own thread. Their notices wait for a directory's lock, and its holder may be
-    /// waiting for a writer whose reply is a later notice.
+    /// Names have their own thread. Their notices wait for a directory's lock, and its holder may
+    /// be waiting for a writer whose reply is a later notice.
     names_thread: Option<Sender<Notice>>,
 }
 

@@ -6,7 +6,8 @@
 //!
 //! The process outlives the daemon until the next daemon resumes or aborts the mount, so it must
 //! hold nothing that the next daemon needs. It therefore executes the program anew. Sharing the
-//! daemon's memory would keep the mapped `io_uring` alive, and with it the lock of the direct writes.
+//! daemon's memory would keep the mapped `io_uring` alive, and with it the lock of the direct
+//! writes.
 //!
 //! The calls arrive on standard input, which is a socket. For notifications, standard output is the
 //! FUSE connection, and standard error is its mount namespace.
@@ -53,8 +54,8 @@ pub(super) enum MountCaller<'a> {
 }
 
 impl<'a> MountCaller<'a> {
-    /// Starts the process. Pass the `device` only for notifications, because a blocked process keeps
-    /// the connection open.
+    /// Starts the process. Pass the `device` only for notifications, because a blocked process
+    /// keeps the connection open.
     pub(super) fn start(device: Option<&'a FuseDevice>) -> Self {
         let spawn = || -> io::Result<Self> {
             let (near, far) = UnixStream::pair()?;

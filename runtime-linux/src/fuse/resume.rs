@@ -78,7 +78,8 @@ impl FuseSession {
         session.files.warnings.extend(device::lacks_syncfs(directory));
         session.take_interrupts();
         session.files.device.request_resend()?;
-        // The kernel may have cached a listing of release 0.3.0, which shows the housekeeping folder.
+        // The kernel may have cached a listing of release 0.3.0, which shows the housekeeping
+        // folder.
         session.files.notices.send(Notice::Outdated { node: ROOT });
         Ok(session)
     }

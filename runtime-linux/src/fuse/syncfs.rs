@@ -106,7 +106,7 @@ impl Collection {
                 let _ = caller.call(&MountCall::Wake);
             }
             Err(error) => {
-                tracing::warn!(%error, "sync cannot write the cached data of a replicated directory");
+                tracing::warn!(%error, "sync cannot write back a replicated directory");
                 device.upgrade().inspect(|device| self.fail(device, error));
                 let _ = MountCaller::start(None).call(&open);
             }

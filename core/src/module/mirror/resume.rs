@@ -5,8 +5,8 @@
 //! fenced: the application and the virtual IP address are removed. The node is also fenced if the
 //! old daemon exited while scripts were starting or stopping the application.
 //!
-//! The new generation is [deferred](super::deferral) until the data path is open. If that takes longer
-//! than `disktimeout`, the node is fenced, and the peer still has every acknowledged write.
+//! The new generation is [deferred](super::deferral) until the data path is open. If that takes
+//! longer than `disktimeout`, the node is fenced, and the peer still has every acknowledged write.
 
 use super::{Mirror, MirrorAction, MirrorMode, MirrorRecordPurpose, health::AwaitedProof};
 use crate::{

@@ -1,8 +1,9 @@
 //! Tracks which files may have unwritten data in the kernel's cache.
 //!
-//! The kernel does not report that. With the write-back cache, however, each write sets the kernel's
-//! modification time, and so does the first write to a clean page of a mapping. A file that was clean
-//! is therefore still clean if that time is unchanged, and reading the time costs no request.
+//! The kernel does not report that. With the write-back cache, however, each write sets the
+//! kernel's modification time, and so does the first write to a clean page of a mapping. A file
+//! that was clean is therefore still clean if that time is unchanged, and reading the time costs no
+//! request.
 //!
 //! Sources: Linux `fs/fuse/file.c` (`fuse_cache_write_iter`, `fuse_page_mkwrite`).
 

@@ -234,8 +234,8 @@ impl BackedUpData<'_> {
     }
 }
 
-/// Mounts the folder that `select` opens over its directory, without the mounts inside it. Returns the
-/// identity of what is shown there.
+/// Mounts the folder that `select` opens over its directory, without the mounts inside it. Returns
+/// the identity of what is shown there.
 fn show(
     directory: &Path,
     root: &dyn FileHandle,

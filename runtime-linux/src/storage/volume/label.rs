@@ -250,8 +250,9 @@ impl CopyLabels {
         }
     }
 
-    /// Creates the labels that another process has removed from the backing directories, and returns
-    /// whether there were any. Another file in a label's place stays, because it reveals a restore.
+    /// Creates the labels that another process has removed from the backing directories, and
+    /// returns whether there were any. Another file in a label's place stays, because it reveals a
+    /// restore.
     fn replace_removed(&mut self) -> bool {
         self.checked = Instant::now();
         let mut is_replaced = false;

@@ -24,13 +24,14 @@ use super::{
 use crate::process::namespace;
 
 /// The file systems that only show the state of the kernel.
-const KERNEL_KINDS: &str = "binfmt_misc bpf cgroup cgroup2 configfs debugfs devpts devtmpfs efivarfs \
-    fusectl hugetlbfs mqueue nfsd nsfs proc pstore rpc_pipefs securityfs selinuxfs sysfs tracefs";
+const KERNEL_KINDS: &str = "binfmt_misc bpf cgroup cgroup2 configfs debugfs devpts devtmpfs \
+    efivarfs fusectl hugetlbfs mqueue nfsd nsfs proc pstore rpc_pipefs securityfs selinuxfs sysfs \
+    tracefs";
 /// A file system in memory is accepted at or below a directory with one of these names.
 const VOLATILE_NAMES: [&str; 6] = ["dev", "proc", "run", "shm", "sys", "tmp"];
 
-/// Returns whether the application can store nothing lasting in a mount. `inside` is its path within
-/// the replicated directory.
+/// Returns whether the application can store nothing lasting in a mount. `inside` is its path
+/// within the replicated directory.
 pub(super) fn holds_no_data(mount: &MountEntry, inside: &Path) -> bool {
     match &*mount.kind {
         _ if mount.read_only => true,
@@ -92,8 +93,8 @@ impl HiddenMount {
 /// Makes a call that removes or renames an entry of a backing directory through descriptors.
 ///
 /// The entry may be a mount point that Havre's mount hides, so that nobody can unmount it. Linux
-/// refuses the call only in the namespace of that mount. Elsewhere a rename moves the mount along, and
-/// a removal detaches it. Source: mount_namespaces(7), "Restrictions on mount namespaces".
+/// refuses the call only in the namespace of that mount. Elsewhere a rename moves the mount along,
+/// and a removal detaches it. Source: mount_namespaces(7), "Restrictions on mount namespaces".
 pub(crate) fn despite_mounts(call: impl Fn() -> Result<(), Errno> + Sync) -> Result<(), Errno> {
     match call() {
         Err(Errno::BUSY) => namespace::on_own_thread(|| {

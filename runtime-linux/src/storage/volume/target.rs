@@ -118,14 +118,11 @@ impl TargetDataPath {
         generation: Generation,
         waker: &Arc<Waker>,
     ) -> Result<Self, (DirtySet, VolumeError)> {
-        let direct = match DirectWriter::new(&settings.state_dir) {
-            Ok(direct) => direct,
-            Err(error) => return Err((table, error)),
-        };
-        let parts = Self::prepare(settings, waker).and_then(|(places, ring, syncer)| {
-            Ok((TargetQuarantine::begin(settings, &places, waker)?, places, ring, syncer))
+        let parts = DirectWriter::new(&settings.state_dir).and_then(|direct| {
+            let (places, ring, syncer) = Self::prepare(settings, waker)?;
+            Ok((TargetQuarantine::begin(settings, &places, waker)?, places, direct, ring, syncer))
         });
-        let (mut quarantine, mut places, ring, syncer) = match parts {
+        let (mut quarantine, mut places, direct, ring, syncer) = match parts {
             Ok(parts) => parts,
             Err(error) => {
                 settings.rfs.directories.iter().for_each(|dir| readonly::uncover(&dir.dir));

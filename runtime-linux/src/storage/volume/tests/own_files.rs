@@ -1,4 +1,5 @@
-//! Tests that Havre's own files are out of the reach of the application and of the directory's owner.
+//! Tests that Havre's own files are out of the reach of the application and of the directory's
+//! owner.
 
 use std::{
     os::unix::{fs::MetadataExt as _, process::CommandExt as _},

@@ -166,8 +166,8 @@ impl VolumeThread {
         Ok(self.labels.inspect_beneath(dir, root))
     }
 
-    /// Aborts the mounts that an earlier daemon left. They stay in place, so that an application that
-    /// is not dead yet cannot reach the backing directories.
+    /// Aborts the mounts that an earlier daemon left. They stay in place, so that an application
+    /// that is not dead yet cannot reach the backing directories.
     pub(super) fn end_left_mounts_in_place(&self) {
         let Some(store) = &self.settings.descriptor_store else { return };
         for config in &self.settings.rfs.directories {
