@@ -10,12 +10,15 @@ use std::{
 
 use havre_core::{
     config::module::{BarrierAcknowledgement, WriteMode},
-    effect::VolumeRequest,
+    effect::{StorageProbe, VolumeRequest},
+    status::StorageTarget,
 };
 use havre_harness::need;
+use havre_replication::files::housekeeping;
 use rustix::fs::{FallocateFlags, XattrFlags};
 
 use super::Pair;
+use crate::storage::volume::fs::root_handle;
 
 type Change = fn(&Path, &File) -> std::io::Result<()>;
 
@@ -69,11 +72,18 @@ fn a_restart_moves_the_change_time_only_of_a_file_that_was_changed_meanwhile() {
 #[test]
 fn the_probe_of_the_disk_is_not_listed_but_a_file_with_its_name_is() {
     need::root();
-    let pair = Pair::running(BarrierAcknowledgement::Received, WriteMode::Back);
+    let mut pair = Pair::new(BarrierAcknowledgement::Received, WriteMode::Back);
+    let backing = root_handle(&pair.source.dir).expect("open");
+    pair.source.boot();
+    pair.serve();
+    let backing = housekeeping::open(&*backing).expect("the folder exists");
     let is_listed = |folder: &Path| {
-        fs::write(folder.join("probe"), "").expect("write");
         fs::read_dir(folder).expect("list").flatten().any(|entry| entry.file_name() == "probe")
     };
+    let probe = StorageProbe { target: StorageTarget::DataDisk, max_age: Duration::ZERO };
+    pair.source.ask(VolumeRequest::Probe(probe));
+    assert!(backing.status(b"probe").is_ok(), "the probe has written its file");
+    fs::write(pair.source.path("probe"), "").expect("write");
     assert!(is_listed(&pair.source.dir));
     assert!(!is_listed(&pair.source.dir.join(".havre")));
 }
