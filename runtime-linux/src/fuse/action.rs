@@ -76,4 +76,17 @@ impl FileAction {
     pub(super) const fn moves_names(&self) -> bool {
         matches!(self, Self::Rename { .. })
     }
+
+    /// Returns the entries that the action creates, removes or renames.
+    pub(super) fn entries(&self) -> Vec<&DirectoryEntry> {
+        match self {
+            Self::MakeNode { entry, .. }
+            | Self::MakeDirectory { entry, .. }
+            | Self::Symlink { entry, .. }
+            | Self::Unlink { entry, .. }
+            | Self::Link { entry, .. } => vec![entry],
+            Self::Rename { from, to, .. } => vec![from, to],
+            _ => Vec::new(),
+        }
+    }
 }

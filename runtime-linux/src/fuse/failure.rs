@@ -112,8 +112,55 @@ impl ServedFiles {
             (FileAction::SetAttributes { node, .. } | FileAction::Write { node, .. }, ..) => {
                 self.notices.send(Notice::Outdated { node: *node })
             }
-            _ => {}
+            (action, ..) => self.outdate_entries(&action.entries()),
         }
         false
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use havre_core::{config::module::WriteMode, replication::record::FileId};
+    use havre_harness::need;
+
+    use super::*;
+    use crate::{
+        fuse::{self, FuseSession, Interceptor, MountOptions},
+        storage::volume::testkit::until,
+    };
+
+    /// Executes each operation, and then reports that it has failed.
+    struct LateFailure;
+
+    impl Interceptor for LateFailure {
+        fn submit(&mut self, files: &mut ServedFiles, mut operation: Operation) {
+            files.perform(&mut operation).expect("the call itself succeeds");
+            let applied = files.finish(operation, Err(Errno::NOMEM));
+            files.reply(applied);
+        }
+
+        fn closed(&mut self, _: FileId) {}
+    }
+
+    #[test]
+    fn the_mount_shows_the_names_that_a_failed_call_has_changed() {
+        need::root();
+        let directory = tempfile::tempdir().expect("tempdir");
+        let [old, new] = ["old", "new"].map(|name| directory.path().join(name));
+        fs::write(&old, "").expect("write");
+        let options = MountOptions::new(0, WriteMode::Back);
+        let mut session = FuseSession::mount(directory.path(), options).expect("mount");
+        let application = std::thread::spawn(move || {
+            assert!(old.exists() && !new.exists());
+            fs::rename(&old, &new).expect_err("the call fails");
+            until("the new name", || new.exists() && !old.exists());
+        });
+        while !application.is_finished() {
+            session.turn(&mut LateFailure);
+        }
+        fuse::unmount(directory.path()).expect("unmount");
+        application.join().expect("the cache is not stale");
     }
 }

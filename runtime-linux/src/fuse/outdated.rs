@@ -1,5 +1,5 @@
 //! Updates the table of nodes (FUSE inodes) and invalidates the kernel's caches after another
-//! process has changed the backing directory.
+//! process, or a call that failed halfway, has changed the backing directory.
 //!
 //! Without this update, the application would read stale content and write it back. The
 //! application's changes would also be replicated under names that the files no longer have.
@@ -11,6 +11,7 @@ use rustix::io::Errno;
 use super::{
     FuseSession, ServedFiles,
     abi::ROOT,
+    action::DirectoryEntry,
     notices::Notice,
     tree::{DIRECTORY, REGULAR},
 };
@@ -46,6 +47,22 @@ struct OutdatedNodes {
 }
 
 impl ServedFiles {
+    /// Refreshes entries that a failed call may have created, removed or renamed.
+    pub(super) fn outdate_entries(&mut self, entries: &[&DirectoryEntry]) {
+        for &DirectoryEntry { parent, name } in entries {
+            let is_due = |above, known: &[u8]| above == *parent && known == &**name;
+            if let Err(error) = self.drop_lost_names(is_due) {
+                tracing::error!(%error, "the node table's memory cannot be written");
+            }
+            self.notices.send(Notice::OutdatedName {
+                parent: *parent,
+                name: name.clone(),
+                stays: true,
+            });
+            self.notices.send(Notice::Outdated { node: *parent });
+        }
+    }
+
     fn learn_again(&mut self, path: &[u8], nodes: &mut OutdatedNodes) -> Result<(), Errno> {
         let (mut parent, mut met) = (ROOT, Vec::new());
         let mut names = path.split(|byte| *byte == b'/').filter(|name| !name.is_empty()).peekable();
