@@ -189,12 +189,12 @@ impl FuseSession {
         if mounted_at(directory).ok().flatten().is_some_and(is_ours) {
             return Err(Errno::BUSY);
         }
-        let beneath = beneath::open(directory)?;
+        let (checked, beneath) = beneath::open(directory)?;
         unnamed::clear(beneath.as_fd());
         let tree =
             InodeTree::new(options.root, beneath, InodeTable::create()?, options.descriptors_max)?;
         let device = FuseDevice::open()?;
-        let warnings = device.mount(directory, WRITE_BYTES_MAX, &source(options.owner))?;
+        let warnings = device.mount(directory, &checked, &source(options.owner))?;
         device::widen_read_ahead(directory);
         let mut session = Self::assemble(directory, device, tree, options);
         session.files.warnings.extend(warnings);

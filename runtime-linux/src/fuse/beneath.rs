@@ -15,21 +15,22 @@
 use std::{os::fd::OwnedFd, path::Path};
 
 use rustix::{
-    fs::{Mode, OFlags, fcntl_setfl},
+    fs::{OFlags, fcntl_setfl},
     io::Errno,
 };
 
-use crate::storage::volume::{fs::open_root, system_mounts::storage_inside};
+use crate::storage::volume::{fs::CheckedDirectory, system_mounts::storage_inside};
 
-pub(super) fn open(directory: &Path) -> Result<OwnedFd, Errno> {
+/// Returns the directory to mount over, and the descriptor through which the session reaches it.
+pub(super) fn open(path: &Path) -> Result<(CheckedDirectory, OwnedFd), Errno> {
+    let directory = CheckedDirectory::at(path)
+        .map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::ACCESS))?;
     // A detached clone does not contain nested mounts. Through a clone, an access would reach the
     // files hidden under such a mount, instead of failing with EXDEV.
-    if storage_inside(directory).is_some() {
-        let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC | OFlags::NOATIME;
-        return rustix::fs::open(directory, flags, Mode::empty());
-    }
-    let beneath =
-        open_root(directory).map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO))?;
+    let beneath = match storage_inside(path) {
+        Some(_) => directory.open_attached()?,
+        None => directory.open_detached()?,
+    };
     fcntl_setfl(&beneath, OFlags::NOATIME)?;
-    Ok(beneath)
+    Ok((directory, beneath))
 }

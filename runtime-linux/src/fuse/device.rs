@@ -14,6 +14,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use havre_replication::fs::ITSELF;
 use havre_runtime::volume::syncfs_is_barrier;
 use rustix::{
     fs::{Mode, OFlags, StatVfsMountFlags},
@@ -27,7 +28,9 @@ use super::{
         UNIQUE_INTERRUPT,
     },
     loop_device, selinux,
+    serve::WRITE_BYTES_MAX,
 };
+use crate::storage::volume::fs::{CheckedDirectory, magic_path};
 
 /// The file-system type of Havre's mounts, as the mount table shows it.
 const KIND: &str = "fuseblk.havre";
@@ -82,20 +85,20 @@ impl FuseDevice {
         self.fd.as_fd()
     }
 
-    /// Mounts this connection over `directory`, with the same restrictions and SELinux label as the
-    /// backing directory. Returns warnings for the administrator.
+    /// Mounts this connection over `directory`, which was found at `path`. The mount has the same
+    /// restrictions and SELinux label as the directory. Returns warnings for the administrator.
     pub(super) fn mount(
         &self,
-        directory: &Path,
-        max_read: u32,
+        path: &Path,
+        directory: &CheckedDirectory,
         source: &str,
     ) -> Result<Vec<String>, Errno> {
         let options = format!(
             "fd={},rootmode=40000,user_id=0,group_id=0,allow_other,default_permissions,\
-             max_read={max_read}",
+             max_read={WRITE_BYTES_MAX}",
             self.fd.as_raw_fd()
         );
-        let beneath = rustix::fs::statvfs(directory)?.f_flag;
+        let beneath = rustix::fs::fstatvfs(directory)?.f_flag;
         let mut flags = MountFlags::NOATIME;
         for (has, means) in [
             (StatVfsMountFlags::NODEV, MountFlags::NODEV),
@@ -106,7 +109,8 @@ impl FuseDevice {
                 flags |= means;
             }
         }
-        let directory = std::path::absolute(directory).map_err(|_| Errno::NOENT)?;
+        let path = std::path::absolute(path).map_err(|_| Errno::NOENT)?;
+        let directory = magic_path(directory.as_fd(), ITSELF);
         let label = selinux::label(&directory);
         let mount = |kind: &str, options: &str| {
             let mount = |options: String| {
@@ -122,7 +126,7 @@ impl FuseDevice {
             }
         };
         let on_device = || mount(KIND, &format!("{options},blksize=4096"));
-        loop_device::mount_on(source, &directory, on_device).or_else(|error| {
+        loop_device::mount_on(source, &path, on_device).or_else(|error| {
             let mut warnings = mount(PLAIN_KIND, &options)?;
             warnings.push(format!(
                 "`sync` and syncfs(2) do not make data safe here, because no loop device can be \

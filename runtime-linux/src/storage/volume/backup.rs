@@ -35,7 +35,7 @@ use rustix::{
 };
 
 use super::{
-    fs::{descriptor, handle, root_handle},
+    fs::{CheckedDirectory, descriptor, handle, root_handle},
     restrict::restrict,
     uncovering::uncovered,
 };
@@ -109,9 +109,8 @@ impl BackedUpData<'_> {
             let mut views = Vec::new();
             for directory in &self.directories {
                 let place = || format!("cannot show the frozen copy at {}", directory.display());
-                let root = root_handle(directory).with_context(place)?;
-                let identity = show(directory, &*root, folder::open_data).with_context(place)?;
-                views.push((directory, root, identity));
+                let root = show(directory, folder::open_data).with_context(place)?;
+                views.push((directory, root, identity_of(directory).with_context(place)?));
             }
             let check = || {
                 views.iter().try_for_each(|(directory, root, identity)| {
@@ -136,10 +135,7 @@ impl BackedUpData<'_> {
     pub fn with_stopped_data<T: Send>(&self, job: impl FnOnce() -> Result<T> + Send) -> Result<T> {
         uncovered(&self.directories, || {
             for directory in &self.directories {
-                root_handle(directory)
-                    .and_then(|root| {
-                        show(directory, &*root, |it| it.open(ITSELF, OpenFor::Entries))
-                    })
+                show(directory, |it| it.open(ITSELF, OpenFor::Entries))
                     .with_context(|| format!("cannot read {}", directory.display()))?;
             }
             job()
@@ -235,17 +231,11 @@ impl BackedUpData<'_> {
 }
 
 /// Mounts the folder that `select` opens over its directory, without the mounts inside it. Returns
-/// the identity of what is shown there.
-fn show(
-    directory: &Path,
-    root: &dyn FileHandle,
-    select: fn(&dyn FileHandle) -> io::Result<Handle>,
-) -> io::Result<(u64, u64)> {
-    // Only an attached mount can be cloned, and `root` belongs to a detached one.
-    let attached = handle(fs::File::open(directory.join("."))?.into());
-    if attached.status(ITSELF)?.identity != root.status(ITSELF)?.identity {
-        return Err(io::Error::other("the directory was replaced"));
-    }
+/// the directory that is now hidden.
+fn show(path: &Path, select: fn(&dyn FileHandle) -> io::Result<Handle>) -> io::Result<Handle> {
+    let directory = CheckedDirectory::at(path)?;
+    // Only an attached mount can be cloned.
+    let (root, attached) = (handle(directory.open_detached()?), handle(directory.open_attached()?));
     let flags = OpenTreeFlags::OPEN_TREE_CLONE
         | OpenTreeFlags::OPEN_TREE_CLOEXEC
         | OpenTreeFlags::AT_EMPTY_PATH;
@@ -253,8 +243,8 @@ fn show(
     // The view is read-only before it is attached, so the daemon never takes it for a way to write.
     restrict(view.as_fd(), StatVfsMountFlags::RDONLY, MountPropagationFlags::PRIVATE)?;
     let flags = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH | MoveMountFlags::MOVE_MOUNT_T_EMPTY_PATH;
-    move_mount(&view, c"", descriptor(&*attached), c"", flags)?;
-    identity_of(directory)
+    move_mount(&view, c"", &directory, c"", flags)?;
+    Ok(root)
 }
 
 fn identity_of(directory: &Path) -> io::Result<(u64, u64)> {

@@ -24,8 +24,7 @@ use rustix::{
     io::Errno,
 };
 
-pub use self::paths::open_root;
-pub use self::paths::{DIRECTORY, magic_path};
+pub use self::paths::{CheckedDirectory, DIRECTORY, magic_path, open_root};
 pub(crate) use self::status::{device, device_number, timestamps};
 use super::{system_mounts::despite_mounts, unnamed};
 use crate::{

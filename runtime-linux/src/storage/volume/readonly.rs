@@ -10,16 +10,21 @@
 //! A mount is recognised as a cover if its own flags are read-only and it lies directly over the
 //! directory that it shows.
 
-use std::{io, os::fd::AsFd as _, path::Path};
+use std::{
+    io,
+    os::fd::{AsFd as _, OwnedFd},
+    path::Path,
+};
 
 use rustix::{
-    fs::{CWD, StatVfsMountFlags},
+    fs::StatVfsMountFlags,
     io::Errno,
     mount::{MountPropagationFlags, MoveMountFlags, OpenTreeFlags, move_mount, open_tree},
 };
 
 use super::{
     elsewhere,
+    fs::CheckedDirectory,
     restrict::restrict,
     ways::{FileSystemPlace, MountEntry, mounts, resolved},
 };
@@ -27,16 +32,22 @@ use super::{
 /// The maximum number of stacked covers to remove. This is more than a restart can leave behind.
 const COVERS_MAX: u32 = 8;
 
-pub(super) fn cover(directory: &Path) -> io::Result<()> {
-    uncover(directory);
-    let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
-    let copy = open_tree(CWD, directory, flags)?;
+/// Covers the directory at `path`, and returns a descriptor through which it stays writable.
+pub(super) fn cover(path: &Path) -> io::Result<OwnedFd> {
+    uncover(path);
+    let directory = CheckedDirectory::at(path)?;
+    let beneath = directory.open_detached()?;
+    let flags = OpenTreeFlags::OPEN_TREE_CLONE
+        | OpenTreeFlags::OPEN_TREE_CLOEXEC
+        | OpenTreeFlags::AT_EMPTY_PATH;
+    let copy = open_tree(&directory, c"", flags)?;
     restrict(copy.as_fd(), StatVfsMountFlags::RDONLY, MountPropagationFlags::PRIVATE)?;
     // Give the cover its own peer group (mount_namespaces(7)). The cover's clones are later
     // recognised by this group.
     restrict(copy.as_fd(), StatVfsMountFlags::empty(), MountPropagationFlags::SHARED)?;
-    let flags = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH | MoveMountFlags::MOVE_MOUNT_T_SYMLINKS;
-    Ok(move_mount(&copy, c"", CWD, directory, flags)?)
+    let flags = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH | MoveMountFlags::MOVE_MOUNT_T_EMPTY_PATH;
+    move_mount(&copy, c"", &directory, c"", flags)?;
+    Ok(beneath)
 }
 
 /// Removes the cover of `directory`, if there is one.
@@ -129,8 +140,7 @@ mod tests {
         ));
         let ready = || directory.join("ready").exists();
         crate::storage::volume::testkit::until("a shell with mounts of its own", ready);
-        let beneath = super::super::fs::open_root(&directory).expect("open");
-        cover(&directory).expect("covered");
+        let beneath = cover(&directory).expect("covered");
         let seen = mounts(&process).expect("its mounts");
         assert!(seen.iter().any(|mount| mount.point == directory && mount.read_only));
         let flags = rustix::fs::statvfs(&directory).expect("statvfs").f_flag;

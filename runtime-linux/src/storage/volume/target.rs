@@ -57,7 +57,7 @@ use self::{
 use super::{
     direct::DirectWriter,
     frozen,
-    fs::{descriptor, root_handle},
+    fs::{descriptor, handle},
     offline_changes::BackgroundSearch,
     out_of_band_writers::{ForeignWriters, WatchedRole},
     readonly,
@@ -189,8 +189,8 @@ impl TargetDataPath {
         let mut roots = Vec::new();
         for config in &settings.rfs.directories {
             let explain = |error: std::io::Error| VolumeError::at(&config.dir, error);
-            roots.push((root_handle(&config.dir).map_err(explain)?, ExcludedEntries::new(config)?));
-            readonly::cover(&config.dir).map_err(explain)?;
+            let excluded = ExcludedEntries::new(config)?;
+            roots.push((handle(readonly::cover(&config.dir).map_err(explain)?), excluded));
         }
         let ring = FlushRing::new(waker);
         let syncer = HelperThread::new("havre-sync", Arc::clone(waker));

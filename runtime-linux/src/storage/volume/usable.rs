@@ -6,7 +6,7 @@ use havre_core::{config::module::ReplicatedConfig, replication::record::Location
 use havre_runtime::volume::room;
 use rustix::fs::{Mode, OFlags, StatVfsMountFlags};
 
-use super::{mounting, settings::VolumeSettings, system_mounts};
+use super::{fs::CheckedDirectory, mounting, settings::VolumeSettings, system_mounts};
 use crate::{process::open_files, storage::volume::error::VolumeError};
 
 /// Checks a directory before anything is mounted over it.
@@ -35,6 +35,7 @@ pub(super) fn check(
     if is_mixed_overlay(dir, kind.dev()) {
         return Err(VolumeError::MixedOverlay(dir.clone()));
     }
+    CheckedDirectory::at(dir).map_err(|error| VolumeError::at(dir, error))?;
     if let Some(inside) = system_mounts::storage_inside(dir) {
         return Err(VolumeError::NestedMount { directory: dir.clone(), inside });
     }

@@ -4,7 +4,7 @@ use std::{
     ffi::OsStr,
     io,
     os::{
-        fd::{AsFd as _, AsRawFd as _, BorrowedFd, OwnedFd},
+        fd::{AsFd, AsRawFd as _, BorrowedFd, OwnedFd},
         unix::ffi::OsStrExt as _,
     },
     path::{Path, PathBuf},
@@ -47,35 +47,61 @@ pub(super) fn open_beneath(
     open_unleased(|| rustix::fs::openat2(dir, path, flags, Mode::empty(), resolve))
 }
 
-/// Opens the directory that is currently at the absolute `path`. If something is mounted over the
-/// directory later, the descriptor still refers to the original directory.
-///
-/// The descriptor belongs to a detached clone of the mount. Operations through the descriptor
-/// therefore cause no events for a process that watches the visible mount.
-///
-/// Fails if a user's symbolic link leads to a directory of another user that Havre has never used.
-/// The application's user could otherwise direct a resync or a restore to any directory.
-pub fn open_root(path: &Path) -> io::Result<OwnedFd> {
-    let mut link_owners = Vec::new();
-    let place = follow(CWD, path, &mut link_owners)?;
-    let flags = OpenTreeFlags::OPEN_TREE_CLONE
-        | OpenTreeFlags::OPEN_TREE_CLOEXEC
-        | OpenTreeFlags::AT_EMPTY_PATH;
-    // Cloning a mount needs root, and not every kernel supports it.
-    let place = open_tree(&place, c"", flags).unwrap_or(place);
-    let root = rustix::fs::openat(place, c".", DIRECTORY, Mode::empty())?;
-    for user in link_owners.into_iter().filter(|user| *user != 0) {
-        if rustix::fs::fstat(&root)?.st_uid != user
-            && housekeeping::open(&*super::duplicate(root.as_fd())?).is_err()
-        {
-            let text = format!(
-                "a symbolic link of user {user} leads to a directory of another user: remove the \
-                 link, or confirm it with `chown -h root`"
-            );
-            return Err(io::Error::new(io::ErrorKind::PermissionDenied, text));
+/// A directory whose path was resolved once, and checked. Havre mounts over the directory through
+/// this descriptor, because the owner of a parent can change where the path leads.
+#[derive(Debug)]
+pub struct CheckedDirectory(OwnedFd);
+
+impl CheckedDirectory {
+    /// Finds the directory that is currently at the absolute `path`.
+    ///
+    /// Fails if a user's symbolic link leads to a directory of another user that Havre has never
+    /// used. The application's user could otherwise direct a mount, a resync or a restore to any
+    /// directory.
+    pub fn at(path: &Path) -> io::Result<Self> {
+        let mut link_owners = Vec::new();
+        let directory = Self(follow(CWD, path, &mut link_owners)?);
+        for user in link_owners.into_iter().filter(|user| *user != 0) {
+            if rustix::fs::fstat(&directory)?.st_uid != user
+                && housekeeping::open(&*super::handle(directory.open_detached()?)).is_err()
+            {
+                let text = format!(
+                    "a symbolic link of user {user} leads to a directory of another user: remove \
+                     the link, or confirm it with `chown -h root`"
+                );
+                return Err(io::Error::new(io::ErrorKind::PermissionDenied, text));
+            }
         }
+        Ok(directory)
     }
-    Ok(root)
+
+    /// Opens the directory in the mount where it was found.
+    pub fn open_attached(&self) -> Result<OwnedFd, Errno> {
+        rustix::fs::openat(self, c".", DIRECTORY, Mode::empty())
+    }
+
+    /// Opens the directory in a detached clone of its mount. The descriptor reaches no other mount,
+    /// and its operations cause no events for a process that watches the visible mount.
+    pub fn open_detached(&self) -> Result<OwnedFd, Errno> {
+        let flags = OpenTreeFlags::OPEN_TREE_CLONE
+            | OpenTreeFlags::OPEN_TREE_CLOEXEC
+            | OpenTreeFlags::AT_EMPTY_PATH;
+        // Cloning a mount needs root, and not every kernel supports it.
+        let Ok(clone) = open_tree(self, c"", flags) else { return self.open_attached() };
+        Self(clone).open_attached()
+    }
+}
+
+impl AsFd for CheckedDirectory {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.0.as_fd()
+    }
+}
+
+/// Opens the directory that is currently at the absolute `path`, checked and detached. If something
+/// is mounted over the directory later, the descriptor still refers to the original directory.
+pub fn open_root(path: &Path) -> io::Result<OwnedFd> {
+    Ok(CheckedDirectory::at(path)?.open_detached()?)
 }
 
 /// Resolves the path of a directory, and notes the owner of each symbolic link on the way.

@@ -6,8 +6,13 @@ use std::{
     process::Command,
 };
 
+use rustix::fs::{CWD, RenameFlags, renameat_with};
+
 use super::*;
-use crate::storage::volume::{backup::StagingFolder, fs::open_root};
+use crate::{
+    fuse::{self, FuseSession, MountOptions},
+    storage::volume::{backup::StagingFolder, fs::open_root, readonly},
+};
 
 const OWNER: u32 = 1234;
 
@@ -97,4 +102,31 @@ fn the_owner_cannot_redirect_a_staging_folder_or_the_directory_itself() {
     assert!(dir.join("unpacked").exists() && !outside.path().join("unpacked").exists());
     assert!(succeeds(OWNER, dir, &format!("ln -s {place} foreign; mkdir own; ln -s own link")));
     assert!(open_root(&dir.join("foreign")).is_err() && open_root(&dir.join("link")).is_ok());
+}
+
+#[test]
+fn the_owner_of_a_parent_cannot_redirect_a_mount_by_a_race() {
+    need::root();
+    let (parent, outside) = (tempdir().expect("tempdir"), tempdir().expect("tempdir"));
+    let place = outside.path().display();
+    let links = format!("mkdir own; ln -s own data; ln -s {place} other; chown -hR {OWNER} .");
+    assert!(succeeds(0, parent.path(), &links));
+    let [own, data, other] = ["own", "data", "other"].map(|name| parent.path().join(name));
+    // Returns whether the mount is over the wrong directory.
+    let is_misplaced = |round: u32| {
+        let _mount = match round % 2 {
+            0 => FuseSession::mount(&data, MountOptions::new(0, WriteMode::Back)).ok(),
+            _ => readonly::cover(&data).ok().and(None),
+        };
+        let _ = fuse::unmount(&own);
+        fuse::unmount(outside.path()).is_ok()
+    };
+    let misplaced = std::thread::scope(|scope| {
+        let rounds = scope.spawn(|| (0..200).filter(|round| is_misplaced(*round)).count());
+        while !rounds.is_finished() {
+            renameat_with(CWD, &data, CWD, &other, RenameFlags::EXCHANGE).expect("an exchange");
+        }
+        rounds.join().expect("no panic")
+    });
+    assert_eq!(misplaced, 0);
 }
