@@ -35,7 +35,7 @@ use havre_runtime::{
 use rustix::process::{Signal, kill_current_process_group};
 
 use super::{
-    unpacking::unpack,
+    unpacking::{count_entries, unpack},
     work::{LockedModule, progress, report, step},
 };
 use crate::block_on;
@@ -60,6 +60,8 @@ struct RunningRestore<'a> {
     restore: &'a ModuleRestore<'a>,
     start: RestoreStart,
     data: BackedUpData<'a>,
+    /// The prepared data, until they replace the live data.
+    source: Option<RestoreSource>,
     keeper: NoteKeeper,
     peer_name: String,
     /// Keeps the module from starting on this node, from the saving to the end of the replacement.
@@ -150,8 +152,8 @@ impl ModuleRestore<'_> {
         }
     }
 
-    /// Saves the present data and unpacks the point. Returns whether the data were saved.
-    fn prepare(&self, data: &BackedUpData<'_>, status: &ModuleStatus) -> Result<bool> {
+    /// Saves the present data, if they are consistent. Returns whether they were saved.
+    fn save(&self, data: &BackedUpData<'_>, status: &ModuleStatus) -> Result<bool> {
         let module = self.module;
         if self.point.is_none() {
             data.frozen_time()?;
@@ -167,19 +169,24 @@ impl ModuleRestore<'_> {
         } else if self.saves_first {
             step("This node has no consistent data that could be saved first.".to_owned());
         }
+        Ok(saver.is_some())
+    }
+
+    /// Unpacks the point, if there is one. Returns the data to restore, which are whole.
+    fn source(&self, data: &BackedUpData<'_>) -> Result<RestoreSource> {
+        let mut source = RestoreSource::FrozenCopy;
         if let Some((restic, point)) = self.restic.zip(self.point) {
-            step(format!(
-                "The point {} of {} UTC is being unpacked.",
-                point.short_id(),
-                point.time()
-            ));
+            let (id, time) = (point.short_id(), point.time());
+            step(format!("The point {id} of {time} UTC is being unpacked."));
             for (directory, staging) in
                 data.directories.iter().zip(data.prepare_staging(point.bytes)?)
             {
                 unpack(restic, point, directory, &staging)?;
             }
+            source = RestoreSource::Staging(count_entries(restic, point)?);
         }
-        Ok(saver.is_some())
+        data.check_source(&source).context("the data to restore are incomplete")?;
+        Ok(source)
     }
 
     pub(super) fn resume(&self) -> Result<()> {
@@ -202,6 +209,7 @@ impl ModuleRestore<'_> {
                 RestoreStart::AtRestoredData => self.module.data(&[]),
                 RestoreStart::Requested | RestoreStart::AtMixture => self.check()?,
             },
+            source: None,
             keeper,
             peer_name: String::new(),
             lock: None,
@@ -293,7 +301,8 @@ impl RunningRestore<'_> {
                 let is_needed = self.start == RestoreStart::Requested
                     || self.data.resumption()? == Some(RestoreStart::AtMixture);
                 ensure!(is_needed, "the other node has begun to replace the mixture");
-                self.is_peer_saved = self.restore.prepare(&self.data, pair.own)? && is_peer_equal;
+                self.is_peer_saved = self.restore.save(&self.data, pair.own)? && is_peer_equal;
+                self.source = Some(self.restore.source(&self.data)?);
             }
             RestoreAction::Replace => self.replace()?,
             RestoreAction::Serves => {
@@ -308,6 +317,7 @@ impl RunningRestore<'_> {
 
     fn replace(&mut self) -> Result<()> {
         let ModuleRestore { module, restic, point, .. } = *self.restore;
+        let source = self.source.take().expect("the sequence prepares before it replaces");
         let repository = restic.map(|it| it.repository.name.clone());
         let request =
             BackupRequest { repository, task: BackupTask::Resume { point: point.cloned() } };
@@ -315,9 +325,8 @@ impl RunningRestore<'_> {
         restoring::note_unfinished(&module.notes)?;
         self.has_changed_files = true;
         step("The files are being replaced.".to_owned());
-        let source = point.map_or(RestoreSource::FrozenCopy, |_| RestoreSource::Staging);
         let (mut written, mut shown_at) = (0, Instant::now());
-        let restored = self.data.restore(source, &mut |more| {
+        let restored = self.data.restore(&source, &mut |more| {
             written += more;
             if shown_at.elapsed() > POLL {
                 shown_at = Instant::now();

@@ -1,7 +1,9 @@
 //! Unpacks the files of a restore point with restic.
 
 use std::{
+    collections::BTreeMap,
     ffi::OsStr,
+    io::BufReader,
     path::{Component, Path, PathBuf},
 };
 
@@ -12,6 +14,7 @@ use havre_console::backup::{
 };
 use havre_linux::storage::volume::backup::{StagingFolder, raw_names};
 use havre_runtime::system::store::create_private_dir;
+use serde::Deserialize;
 
 use super::work::step;
 
@@ -32,6 +35,34 @@ pub(super) fn unpack(
     let Some(description) = &point.raw_names else { return Ok(()) };
     let raw = restic.run(&["dump", "--no-lock", "--", description, &format!("/{RAW_NAMES}")])?;
     Ok(raw_names::repair(&*staging.open()?, &serde_json::from_slice::<Vec<_>>(&raw)?)?)
+}
+
+/// One line of `restic ls --json`. The first line describes the snapshot, and has neither field.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct ListedEntry {
+    path: PathBuf,
+    r#type: String,
+}
+
+/// Returns how many entries restic unpacks in each directory of a point.
+pub(super) fn count_entries(
+    restic: &Restic<'_>,
+    point: &RestorePoint,
+) -> Result<BTreeMap<PathBuf, u64>> {
+    let mut counts = BTreeMap::from_iter(point.directories.iter().map(|it| (it.clone(), 0)));
+    let words = ["ls", "--no-lock", "--json", "--", &point.id].map(OsStr::new);
+    restic.stream(Path::new("/"), &words, &mut |output| {
+        for entry in serde_json::Deserializer::from_reader(BufReader::new(output)).into_iter() {
+            let ListedEntry { path, r#type } = entry?;
+            let directory = path.ancestors().skip(1).find(|it| counts.contains_key(*it));
+            if let Some(count) = directory.and_then(|it| counts.get_mut(it)) {
+                *count += u64::from(r#type != "socket");
+            }
+        }
+        Ok(())
+    })?;
+    Ok(counts)
 }
 
 /// Unpacks one file or folder. A relative path begins in the point's only directory.

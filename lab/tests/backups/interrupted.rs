@@ -3,7 +3,7 @@
 use std::{
     fs,
     io::{BufRead as _, BufReader},
-    process::Child,
+    process::{Child, Command, Stdio},
     time::Duration,
 };
 
@@ -68,6 +68,30 @@ fn a_mixture_is_never_served() {
     site.shell(primary, "rm a; sync .");
     site.does(1 - primary, "backup restore --frozen --no-save --yes");
     assert_eq!(site.shell(primary, "cat a"), "newer\n");
+}
+
+#[test]
+fn a_restore_never_takes_damaged_data_for_the_point() {
+    need::root();
+    let site = site_with_changed_files(Disks::Directories);
+    // A job of root's deletes old files. It reaches `.havre`, because the module is stopped.
+    let cleaner = format!(
+        "cd {}; until find .havre/restore -name z ! -newer a -print -delete | grep -q z; do :; done",
+        site.data.display()
+    );
+    let mut shell = Command::new("timeout");
+    shell.args(["100", "sh", "-c", &cleaner]).stderr(Stdio::null());
+    assert_eq!(site.frozen(0, "cat z"), Ok("new\n".to_owned()));
+    site.does(0, "-H * stop");
+    site.does(0, "-H * waitstop");
+    let mut cleaner = site.pair.cluster.spawn(0, &mut shell).expect("a shell");
+    site.refuses(0, "backup restore --point latest --no-save --yes", "nothing was restored");
+    assert!(cleaner.wait().expect("it ends").success());
+    site.shell(0, "rm .havre/frozen/data/z");
+    site.refuses(0, "backup restore --frozen --no-save --yes", "has changed the frozen copy");
+    assert_eq!(site.shell(0, "cat a z"), "new\nnew\n");
+    site.does(0, "backup restore --point latest --no-save --yes");
+    assert_eq!(site.shell(0, "cat a z"), "old\nold\n");
 }
 
 /// Returns a site whose point has the files `a` and `z`, which have changed since.

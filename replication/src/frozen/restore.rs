@@ -74,11 +74,15 @@ impl RestoreMark {
 /// Makes the path `top` in some replicated directories equal to the same path in other directories.
 /// `sources` has the number of each replicated directory, and the directory to copy from. Excluded
 /// files stay as they are.
+///
+/// `confirm` runs after the copying. If it fails, because a source has lost files meanwhile, the
+/// directories stay marked as a mixture.
 pub fn restore(
     live: &ReplicatedDirectories,
     sources: &[(u8, Handle)],
     top: &[u8],
     progress: CopyProgress<'_>,
+    confirm: impl FnOnce() -> io::Result<()>,
 ) -> io::Result<()> {
     let folders = sources.iter().map(|(root, _)| housekeeping::ensure(&**live.root(*root)?));
     let folders = folders.collect::<io::Result<Vec<_>>>()?;
@@ -102,6 +106,7 @@ pub fn restore(
     if is_late {
         mark()?;
     }
+    confirm()?;
     for own in folders {
         own.rename(UNFINISHED, (&*own, FINISHED), RenameMode::Replace)?;
         own.sync()?;

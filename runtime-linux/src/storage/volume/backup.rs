@@ -2,12 +2,13 @@
 //! in the daemon.
 
 pub mod raw_names;
+mod source;
 
 use std::{
     fs, io,
     os::{
         fd::{AsFd as _, AsRawFd as _},
-        unix::{ffi::OsStrExt as _, fs::MetadataExt as _},
+        unix::fs::MetadataExt as _,
     },
     path::{Path, PathBuf},
     time::{Duration, SystemTime},
@@ -34,6 +35,7 @@ use rustix::{
     mount::{MountPropagationFlags, MoveMountFlags, OpenTreeFlags, move_mount, open_tree},
 };
 
+pub use self::source::RestoreSource;
 use super::{
     fs::{CheckedDirectory, descriptor, handle, root_handle},
     restrict::restrict,
@@ -45,14 +47,6 @@ use super::{
 pub struct BackedUpData<'a> {
     pub rfs: &'a RfsConfig,
     pub directories: Vec<PathBuf>,
-}
-
-/// Where the data of a restore come from.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum RestoreSource {
-    /// Each directory was unpacked, with its whole path, below its [`StagingFolder`].
-    Staging,
-    FrozenCopy,
 }
 
 /// An empty folder into which another program unpacks files as root. It lies in a private folder,
@@ -207,26 +201,25 @@ impl BackedUpData<'_> {
         self.directories.iter().try_for_each(remove)
     }
 
+    /// Fails if another program has damaged the data to restore.
+    pub fn check_source(&self, source: &RestoreSource) -> io::Result<()> {
+        self.directories.iter().try_for_each(|it| source.check(it, &*root_handle(it)?))
+    }
+
     /// Replaces the live data. The module must be stopped.
-    pub fn restore(&self, source: RestoreSource, progress: CopyProgress<'_>) -> Result<()> {
+    pub fn restore(&self, source: &RestoreSource, progress: CopyProgress<'_>) -> Result<()> {
         let top = self.top().as_bytes();
         let (mut roots, mut sources) = (Vec::new(), Vec::new());
         for config in self.rfs.directories.iter().filter(|it| self.directories.contains(&it.dir)) {
             let root = root_handle(&config.dir)?;
-            let own = housekeeping::ensure(&*root)?;
-            let from = match source {
-                RestoreSource::FrozenCopy => folder::open_data(&*root),
-                RestoreSource::Staging => {
-                    let whole_path = config.dir.as_os_str().as_bytes();
-                    own.open(&[STAGING.as_bytes(), whole_path].concat(), OpenFor::Entries)
-                }
-            };
-            let from = from.and_then(|it| it.status(top).map(|_| it));
+            housekeeping::ensure(&*root)?;
+            let from = source.open(&config.dir, &*root).and_then(|it| it.status(top).map(|_| it));
             let missing = || format!("the restore point has no data for {}", config.dir.display());
             sources.push((u8::try_from(roots.len())?, from.with_context(missing)?));
             roots.push((root, ExcludedEntries::new(config)?));
         }
-        Ok(restore::restore(&ReplicatedDirectories::new(roots), &sources, top, progress)?)
+        let live = ReplicatedDirectories::new(roots);
+        Ok(restore::restore(&live, &sources, top, progress, || self.check_source(source))?)
     }
 }
 

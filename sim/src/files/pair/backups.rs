@@ -230,10 +230,11 @@ impl BackupRun {
             self.fail(difference.map(FileFault::ServesMixture));
         };
         let sources = [(0, frozen_data(&point))];
-        let done = restore(&node.places(), &sources, b"", &mut |_| {
+        let mut progress = |_| {
             judge(false);
             Ok(())
-        });
+        };
+        let done = restore(&node.places(), &sources, b"", &mut progress, || Ok(()));
         // A restore never removes excluded files, so they may be in its way.
         let error = done.as_ref().err().map(io::Error::kind);
         assert!(error.is_none_or(|kind| kind == ErrorKind::DirectoryNotEmpty), "{done:?}");
