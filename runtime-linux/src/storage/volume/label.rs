@@ -9,6 +9,7 @@
 //! Labels and notes are fixed-length lines. A helper thread overwrites them in place every few
 //! seconds, but only while data is being written. If a label cannot be created on a file system,
 //! the module runs without one. A label that is removed while a data path runs is written again.
+//! So is a label that is removed later, if the directory still matches its [`outline`].
 
 use std::{
     fs::File,
@@ -42,6 +43,7 @@ use super::{
 use crate::storage::origin::FileOrigin;
 use crate::{daemon::clock, process::waker::Waker};
 
+mod outline;
 #[cfg(test)]
 mod tests;
 
@@ -148,7 +150,7 @@ impl CopyLabels {
             return DirectoryFinding::Unavailable(format!("{path} cannot be read: {error}"));
         }
         let place = dir.display();
-        let label = root.and_then(|root| open_label(&*root, OFlags::RDONLY).ok());
+        let label = root.as_ref().and_then(|root| open_label(&**root, OFlags::RDONLY).ok());
         let found = label.map(|label| (content(&label), id_of(&label)));
         let file = found.as_ref().map(|(content, id)| LabelFile { content, id: *id });
         let what = match self.notes.judge(dir, file) {
@@ -163,6 +165,9 @@ impl CopyLabels {
             }
             CopyIdentity::Moved => {
                 "was put back from a backup or snapshot, or copied while it was in use"
+            }
+            CopyIdentity::Missing if root.is_some_and(|it| self.matches_outline(dir, &it)) => {
+                return DirectoryFinding::Known;
             }
             CopyIdentity::Missing if self.notes.was_mount_point(dir) && !is_mounted(dir) => {
                 return DirectoryFinding::Unavailable(format!(

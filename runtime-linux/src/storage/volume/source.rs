@@ -19,7 +19,7 @@ use havre_core::{
     machine::Machine as _,
     replication::{
         intent::{DirtyRegionId, DirtyRegionSet, Intent},
-        record::ReplicatedChange,
+        record::{FileTime, ReplicatedChange},
         source::{
             ReplicationSource, RequestDisposition, RequestTicket, SourceCommand, SourceConfig,
             SourceInput, SourceRequestKind, TICKETS_MAX,
@@ -103,6 +103,8 @@ pub(super) struct SourceDataPath {
     out_of_band_writers: ForeignWriters,
     sessions: Vec<FuseSession>,
     directories: Vec<PathBuf>,
+    /// When the application last wrote to a file in each directory.
+    pub(super) last_writes: Vec<Option<FileTime>>,
     write: WriteMode,
     intake: Intake,
     pending: HashMap<RequestTicket, PendingOperation>,
@@ -170,6 +172,7 @@ impl SourceDataPath {
                     frozen: frozen::keeper(settings, &places, waker),
                     sessions,
                     directories: rfs.directories.iter().map(|dir| dir.dir.clone()).collect(),
+                    last_writes: vec![None; rfs.directories.len()],
                     write: rfs.write,
                     intake: Intake::default(),
                     pending: HashMap::new(),

@@ -21,6 +21,7 @@ use super::{PendingOperation, SourceDataPath};
 use crate::{
     fuse::{AppliedOperation, Operation},
     storage::volume::direct::{DirectOutcome, OwnedWrite},
+    storage::volume::offline_changes::KnownCopyState,
 };
 
 /// An operation that the state machine has allowed to be applied.
@@ -90,6 +91,9 @@ impl SourceDataPath {
             _ => files.apply(operation),
         };
         self.flushing.changed();
+        if len > 0 && !applied.changes().is_empty() {
+            self.last_writes[usize::from(root)] = Some(KnownCopyState::present());
+        }
         let outcome = match direct {
             Some(DirectOutcome::Failed) => applied.effect_after_failed_write(len),
             _ => applied.effect,

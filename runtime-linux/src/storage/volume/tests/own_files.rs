@@ -90,6 +90,32 @@ fn a_label_that_is_removed_beneath_the_mount_is_written_again() {
 }
 
 #[test]
+fn a_stopped_directory_is_still_known_if_it_has_lost_only_the_folder() {
+    for (change, is_known) in [
+        ("rm .havre/label", true),
+        ("rm -r .havre", true),
+        ("rm -r .havre top", false),
+        ("rm -r .havre d/deep", false),
+        ("rm -r .havre; echo 0 >d/deep", false),
+    ] {
+        let mut pair = stopped();
+        pair.serve();
+        assert!(succeeds(0, &pair.source.dir, "mkdir d; echo 1 >top; echo 2 >d/deep; sync d/deep"));
+        pair.source.ask_ok(VolumeRequest::Close { clean: true });
+        assert!(succeeds(0, &pair.source.dir, change));
+        pair.source.crash();
+        pair.source.running = Some(start(pair.source.settings.clone()).expect("a data path"));
+        assert_eq!(pair.source.ask(VolumeRequest::Prepare) == Outcome::Done, is_known, "{change}");
+        if is_known {
+            pair.serve();
+            pair.source.ask_ok(VolumeRequest::Close { clean: true });
+            pair.source.ask_ok(VolumeRequest::Prepare);
+            assert!(pair.source.path(".havre/label").exists());
+        }
+    }
+}
+
+#[test]
 fn the_owner_cannot_redirect_a_staging_folder_or_the_directory_itself() {
     let (pair, outside) = (stopped(), tempdir().expect("tempdir"));
     let (dir, place) = (&pair.source.dir, outside.path().display());

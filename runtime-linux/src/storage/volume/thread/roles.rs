@@ -34,8 +34,15 @@ impl VolumeThread {
     pub(super) fn leave(&mut self) {
         let served = !matches!(self.roles.role, DataPathRole::Idle);
         let until = served.then(KnownCopyState::now);
+        let last_writes = match &self.roles.role {
+            DataPathRole::Source(source) => Some(source.last_writes.clone()),
+            _ => None,
+        };
         self.become_idle();
         self.labels.end();
+        if let Some((last_writes, until)) = last_writes.zip(until) {
+            self.labels.outline(&self.settings.rfs.directories, &last_writes, until);
+        }
         if served {
             self.probed.uncovered();
         }

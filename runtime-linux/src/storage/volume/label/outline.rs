@@ -1,0 +1,135 @@
+//! Recognises a directory from which root has removed the label, and nothing else, while the module
+//! was stopped. Such a directory would otherwise count as replaced.
+//!
+//! When a source stops, it stores an *outline* of each directory in the state directory. Each of
+//! these conditions excludes one other explanation for a missing label:
+//!
+//! | condition | excludes |
+//! |---|---|
+//! | The directory has the same origin. | another disk, or a copy |
+//! | Its top level has the same names, and no entry has changed since the stop. | a restored backup |
+//! | An entry has changed about when the application last wrote. | an older snapshot of the disk |
+//! | The notes are the same. | an outline from before a later run |
+
+use std::{
+    fs::{self, File},
+    io,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use havre_core::{config::module::ReplicatedConfig, replication::record::FileTime};
+use havre_replication::{
+    files::{
+        directories::ReplicatedDirectories,
+        exclusions::{ExcludedEntries, HOUSEKEEPING},
+    },
+    fs::{Handle, ITSELF},
+};
+use serde::{Deserialize, Serialize};
+
+use super::{CopyLabels, EDITION_PERIOD};
+use crate::storage::{
+    origin::FileOrigin,
+    volume::{
+        fs::{descriptor, root_handle},
+        offline_changes::{KnownCopyState, entries_changed_since},
+    },
+};
+
+/// A larger top level gets no outline, because listing it would prolong each switchover.
+const TOP_LEVEL_BYTES_MAX: u64 = 512 << 10;
+
+#[derive(Debug, Serialize, Deserialize)]
+struct DirectoryOutline {
+    /// The digest of the notes, and of the directory's path, origin and names.
+    digest: [u8; 32],
+    last_write: FileTime,
+    stopped: FileTime,
+}
+
+impl CopyLabels {
+    /// Stores the outlines. Call this after [`end`](Self::end). `last_writes` says when the
+    /// application last wrote to each directory, if it has done so in this run.
+    pub(in crate::storage::volume) fn outline(
+        &self,
+        directories: &[ReplicatedConfig],
+        last_writes: &[Option<FileTime>],
+        stopped: FileTime,
+    ) {
+        let outlines = directories.iter().zip(last_writes).filter_map(|(config, last_write)| {
+            let last_write = (*last_write)?;
+            let digest = self.digest(&config.dir, &root_handle(&config.dir).ok()?).ok()?;
+            Some(DirectoryOutline { digest, last_write, stopped })
+        });
+        let text = serde_json::to_vec(&Vec::from_iter(outlines)).expect("these types have no map");
+        // The file is not synced, because without it the directory merely counts as replaced.
+        if let Err(error) = fs::write(self.outlines_path(), text) {
+            tracing::debug!(%error, "cannot store the outlines of the replicated directories");
+        }
+    }
+
+    /// Returns whether it is proved that the directory has lost nothing but its label.
+    pub(super) fn matches_outline(&self, dir: &Path, root: &Handle) -> bool {
+        let find = || {
+            let text = fs::read(self.outlines_path()).ok()?;
+            let outlines: Vec<DirectoryOutline> = serde_json::from_slice(&text).ok()?;
+            let digest = self.digest(dir, root).ok()?;
+            outlines.into_iter().find(|outline| outline.digest == digest)
+        };
+        let places = ReplicatedDirectories::new([(Arc::clone(root), ExcludedEntries::default())]);
+        let has_changed_since = |time| {
+            entries_changed_since(&places, time, || true).iter().any(|it| !it.path.is_empty())
+        };
+        find().is_some_and(|DirectoryOutline { last_write, stopped, .. }| {
+            // A label does not reveal a snapshot of this age either.
+            let seconds = last_write.seconds - EDITION_PERIOD.as_secs().cast_signed();
+            stopped <= KnownCopyState::present()
+                && !has_changed_since(stopped)
+                && has_changed_since(FileTime { seconds, ..last_write })
+        })
+    }
+
+    fn outlines_path(&self) -> PathBuf {
+        self.path.with_extension("outlines")
+    }
+
+    fn digest(&self, dir: &Path, root: &Handle) -> io::Result<[u8; 32]> {
+        if root.status(ITSELF)?.size > TOP_LEVEL_BYTES_MAX {
+            return Err(io::ErrorKind::FileTooLarge.into());
+        }
+        let origin = FileOrigin::of(&File::from(descriptor(&**root).try_clone()?))?;
+        let mut hasher = blake3::Hasher::new();
+        hasher.update(&fs::read(&self.path)?).update(&origin.id().to_be_bytes());
+        hasher.update(dir.as_os_str().as_encoded_bytes());
+        for (name, _) in root.entries()?.into_iter().filter(|(name, _)| name != HOUSEKEEPING) {
+            hasher.update(b"\0").update(&name);
+        }
+        Ok(hasher.finalize().into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use havre_core::rng::Rng;
+    use tempfile::tempdir;
+
+    use super::*;
+    use crate::process::waker::Waker;
+
+    #[test]
+    fn a_directory_that_lacks_the_last_writes_or_has_run_again_does_not_match() {
+        let (state, data) = (tempdir().expect("tempdir"), tempdir().expect("tempdir"));
+        let (notes, waker) = (state.path().join("m1.labels"), Waker::new().expect("a waker"));
+        let labels = CopyLabels::at(notes.clone(), Rng::new(1), &Arc::new(waker));
+        let directories = [ReplicatedConfig { dir: data.path().into(), ..Default::default() }];
+        fs::write(&notes, "first run").and(fs::write(data.path().join("f"), "1")).expect("write");
+        let (root, now) = (root_handle(data.path()).expect("open"), KnownCopyState::now());
+        labels.outline(&directories, &[Some(FileTime { seconds: now.seconds + 60, ..now })], now);
+        assert!(!labels.matches_outline(data.path(), &root), "the disk is an older snapshot");
+        labels.outline(&directories, &[Some(now)], now);
+        assert!(labels.matches_outline(data.path(), &root));
+        fs::write(&notes, "second run").expect("write");
+        assert!(!labels.matches_outline(data.path(), &root));
+    }
+}
