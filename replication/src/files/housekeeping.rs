@@ -10,7 +10,7 @@ use std::io::{self, ErrorKind};
 
 use havre_core::replication::record::RenameMode;
 
-use super::exclusions::HOUSEKEEPING;
+use super::{exclusions::HOUSEKEEPING, labels::LINE_BYTES};
 use crate::{
     frozen::{folder, restore},
     fs::{
@@ -98,10 +98,18 @@ fn signed_at(folder: &dyn FileHandle) -> Option<i64> {
 /// Returns the present name of a housekeeping folder that was renamed. Only the top level is
 /// searched, because moving a folder to another parent needs write access to the folder itself.
 fn renamed_folder(directory: &dyn FileHandle) -> io::Result<Option<Vec<u8>>> {
+    let is_in_place = found(open(directory))?.is_some();
+    let rank = |name: &[u8]| {
+        let folder = directory.open(name, OpenFor::Entries).ok()?;
+        let is_private = is_private(&*folder).ok()?;
+        // A folder that was also given away is the last resort, and needs a whole label.
+        let has_label = || folder.status(LABEL).is_ok_and(|it| it.size == LINE_BYTES as u64);
+        let is_candidate = is_private || !is_in_place && has_label();
+        Some((is_private, name == HOUSEKEEPING, signed_at(&*folder).filter(|_| is_candidate)?))
+    };
     let folders = directory.entries()?.into_iter().filter(|it| it.1 == InodeKind::Directory);
-    let signed = folders
-        .filter_map(|(name, _)| Some((signed_at(&*open_private(directory, &name).ok()?)?, name)));
-    Ok(signed.max().map(|(_, name)| name).filter(|name| name != HOUSEKEEPING))
+    let ranked = folders.filter_map(|(name, _)| Some((rank(&name)?, name)));
+    Ok(ranked.max().map(|(_, name)| name).filter(|name| name != HOUSEKEEPING))
 }
 
 /// Renames whatever has the folder's name. It is kept, because it may hold the application's data.

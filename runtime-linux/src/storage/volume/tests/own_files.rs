@@ -68,6 +68,7 @@ fn a_folder_that_was_renamed_replaced_or_given_away_is_taken_back() {
         (OWNER, "mv .havre x; mkdir -m 700 .havre; echo havre- >.havre/label"),
         (0, "chown -R 1234 .; ln -s /nowhere .havre/unnamed"),
         (0, "chmod -R a+rwX ."),
+        (0, "mv .havre x; chown -R 1234 ."),
     ] {
         let mut pair = stopped();
         assert!(succeeds(user, &pair.source.dir, change));
