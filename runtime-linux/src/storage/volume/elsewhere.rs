@@ -30,6 +30,7 @@ use rustix::{
 
 use super::{
     restrict::restrict,
+    system_mounts,
     ways::{
         AccessPath, FileSystemPlace, MountEntry, MountNamespace, mount_of, mounts, namespaces,
         resolved,
@@ -253,6 +254,7 @@ pub(super) fn unmount(directory: &Path) -> Result<(), Errno> {
         let _ = rustix::mount::mount_change(&at, private);
     }
     fuse::unmount(directory)?;
+    system_mounts::remove_misplaced(directory);
     let Some(top) = top else { return Ok(()) };
     let copies = namespaces().into_iter().enumerate().filter_map(|(index, mut one)| {
         one.mounts.retain(|mount| mount.is_copy_of(&top));

@@ -2,11 +2,20 @@
 //! none of the application's data, so they do not bypass replication.
 
 use std::{
+    ffi::OsStr,
     io,
-    os::fd::{AsFd as _, OwnedFd},
+    os::{
+        fd::{AsFd as _, OwnedFd},
+        unix::ffi::OsStrExt as _,
+    },
     path::{Path, PathBuf},
 };
 
+use havre_core::replication::record::Location;
+use havre_replication::{
+    files::{directories::ReplicatedDirectories, exclusions::HOUSEKEEPING, links},
+    fs::{ITSELF, InodeKind, InodeStatus},
+};
 use rustix::{
     fs::{CWD, Mode, OFlags, ResolveFlags, StatVfsMountFlags},
     io::Errno,
@@ -18,6 +27,7 @@ use rustix::{
 };
 
 use super::{
+    fs::{magic_path, root_handle},
     restrict::restrict,
     ways::{MountEntry, mounts, resolved},
 };
@@ -33,12 +43,19 @@ const VOLATILE_NAMES: [&str; 6] = ["dev", "proc", "run", "shm", "sys", "tmp"];
 /// Returns whether the application can store nothing lasting in a mount. `inside` is its path
 /// within the replicated directory.
 pub(super) fn holds_no_data(mount: &MountEntry, inside: &Path) -> bool {
-    match &*mount.kind {
-        _ if mount.read_only => true,
-        "tmpfs" | "ramfs" => inside.iter().any(|name| VOLATILE_NAMES.iter().any(|it| name == *it)),
-        "autofs" => inside.ends_with("binfmt_misc"),
-        kind => KERNEL_KINDS.split(' ').any(|known| known == kind),
-    }
+    let is_volatile = inside.iter().any(|name| VOLATILE_NAMES.iter().any(|it| name == *it));
+    mount.read_only
+        || is_of_kernel(mount)
+        || is_in_memory(mount) && is_volatile
+        || mount.kind == "autofs" && inside.ends_with("binfmt_misc")
+}
+
+fn is_of_kernel(mount: &MountEntry) -> bool {
+    KERNEL_KINDS.split(' ').any(|kind| mount.kind == kind)
+}
+
+fn is_in_memory(mount: &MountEntry) -> bool {
+    matches!(&*mount.kind, "tmpfs" | "ramfs")
 }
 
 /// Returns the mounts inside `directory`, each with its path within that directory.
@@ -52,6 +69,46 @@ fn mounts_inside(directory: &Path) -> Vec<(PathBuf, MountEntry)> {
 pub(crate) fn storage_inside(directory: &Path) -> Option<PathBuf> {
     let mut all = mounts_inside(directory).into_iter();
     all.find(|(inside, mount)| !holds_no_data(mount, inside)).map(|(_, mount)| mount.point)
+}
+
+/// Unmounts what a rename has carried to a wrong place while Havre's mount was hiding it. Call this
+/// after removing that mount.
+///
+/// A tmpfs in a wrong place would prevent the next takeover. A mount in the quarantine would lose
+/// its files, which may be the host's `/dev`, when the administrator deletes the quarantine.
+pub(super) fn remove_misplaced(directory: &Path) {
+    let is_misplaced = |(inside, mount): &(PathBuf, MountEntry)| {
+        inside.starts_with(OsStr::from_bytes(HOUSEKEEPING))
+            || is_in_memory(mount) && !holds_no_data(mount, inside)
+    };
+    let remove = |point: &Path| -> io::Result<()> {
+        let mount = open(point)?;
+        let place = magic_path(mount.as_fd(), ITSELF);
+        // Unmounting must not propagate to the mounts from which these were bound.
+        mount_change(&place, MountPropagationFlags::PRIVATE | MountPropagationFlags::REC)?;
+        Ok(unmount(&place, UnmountFlags::DETACH)?)
+    };
+    for (_, MountEntry { point, .. }) in
+        mounts_inside(directory).iter().rev().filter(|it| is_misplaced(it))
+    {
+        let place = point.display();
+        match remove(point) {
+            Ok(()) => tracing::warn!(%place, "a mount was removed, because its folder has moved"),
+            Err(error) => tracing::warn!(%place, %error, "cannot remove a misplaced mount"),
+        }
+    }
+}
+
+/// Returns whether a mount would hide replicated data, which the application has written while that
+/// mount was absent. Kernel file systems and `/dev` never count, because a chroot needs them.
+fn hides_data(directory: &Path, inside: &Path, mount: &MountEntry) -> bool {
+    let search = || -> io::Result<bool> {
+        let places = ReplicatedDirectories::new([(root_handle(directory)?, Default::default())]);
+        let top = Location::new(0, inside.as_os_str().as_bytes());
+        let mut is_empty = |_, it: InodeStatus| it.kind != InodeKind::File || it.size == 0;
+        Ok(!links::walk(&places, &top, &mut is_empty)?)
+    };
+    !is_of_kernel(mount) && !inside.ends_with("dev") && search().unwrap_or(false)
 }
 
 /// A clone of a mount that Havre's own mount is about to hide, for example one from `/etc/fstab`.
@@ -76,7 +133,14 @@ impl HiddenMount {
             restrict(tree.as_fd(), StatVfsMountFlags::empty(), MountPropagationFlags::PRIVATE)?;
             Ok(tree)
         };
-        outermost.map(|(_, it)| Self { tree: clone(&it.point), point: it.point.clone() }).collect()
+        let hide = |(inside, mount): &(PathBuf, MountEntry)| {
+            let tree = match hides_data(directory, inside, mount) {
+                true => Err(io::Error::other("it would hide replicated files")),
+                false => clone(&mount.point),
+            };
+            Self { tree, point: mount.point.clone() }
+        };
+        outermost.map(hide).collect()
     }
 
     /// Attaches the clone on Havre's mount, which another thread must be serving.

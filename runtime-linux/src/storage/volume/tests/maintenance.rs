@@ -30,6 +30,34 @@ fn the_system_mounts_of_a_chroot_are_shown_and_keep_the_pair_in_sync() {
 }
 
 #[test]
+fn hidden_mounts_of_the_target_neither_block_a_takeover_nor_hide_data_nor_stay_in_the_quarantine() {
+    need::root();
+    let mut pair = Pair::new(BarrierAcknowledgement::Received, WriteMode::Back);
+    let (source, target) = (pair.source.dir.clone(), pair.target.dir.clone());
+    assert!(succeeds(0, &source, "mkdir -p dev/cache run tmp"));
+    let mounts = "for it in dev/cache run tmp old/dev; do mkdir -p $it; mount -t tmpfs t $it; \
+        touch $it/mounted; done; echo 1 >old/f";
+    assert!(succeeds(0, &target, mounts));
+    pair.source.boot();
+    pair.serve();
+    pair.admit(false);
+    pair.target.boot();
+    let (generation, quarantine_as) = (generation(pair.generation), Some(generation(9)));
+    let follow = VolumeRequest::Follow { source: NodeId(0), generation, quarantine_as, full: true };
+    pair.target.ask_ok(follow);
+    pair.in_sync();
+    assert!(succeeds(0, &source, "mv dev moved; echo data >tmp/f; sync tmp/f ."));
+    pair.source.ask_ok(VolumeRequest::Close { clean: true });
+    pair.target.ask_ok(VolumeRequest::Close { clean: true });
+    pair.target.ask_ok(VolumeRequest::Serve { generation, held: false });
+    let is_served = succeeds(0, &target, "test -s tmp/f; test -e run/mounted");
+    pair.target.ask_ok(VolumeRequest::Close { clean: true });
+    let check =
+        "umount run tmp; test -d .havre/diverged/*/old; test -z \"$(find . -name mounted)\"";
+    assert_eq!((succeeds(0, &target, check), is_served), (true, true));
+}
+
+#[test]
 fn syncfs_skips_the_files_that_were_only_read_and_finds_every_write_among_them() {
     const FILES: usize = 1000;
     need::root();
