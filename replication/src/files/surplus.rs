@@ -25,6 +25,7 @@ const FREED_MAX: usize = 1 << 16;
 pub(super) struct DirtyExtent {
     pub(super) is_tree: bool,
     pub(super) is_whole_file: bool,
+    pub(super) has_attributes: bool,
     pub(super) regions: BTreeSet<u32>,
 }
 
@@ -63,6 +64,7 @@ impl DirtyDirectories {
                 self.extent(entry).is_tree = true;
             }
             (DirtyItem::File { .. }, Some(entry)) => self.extent(entry).is_whole_file = true,
+            (DirtyItem::Attributes { .. }, Some(entry)) => self.extent(entry).has_attributes = true,
             (DirtyItem::Region { index, .. }, Some(entry)) => {
                 self.extent(entry).regions.insert(*index);
             }

@@ -372,12 +372,18 @@ impl ResyncSource {
                 file.replace(talk)
             }
             MissingPart::Comparison => self.compare(place, CopyDepth::Deep, talk),
-            MissingPart::Xattrs => {
-                let xattrs = self.places.entry(place).and_then(|(dir, name)| dir.xattrs(name));
-                let Some(xattrs) = found(xattrs)? else { return Ok(()) };
-                talk.send_step(&ResyncStep::Xattrs { at: place.clone() }, encode_xattrs(&xattrs))
-            }
+            MissingPart::Xattrs => self.send_xattrs(place, talk),
             MissingPart::Entries => self.directory(place, CopyDepth::Fresh, talk),
         }
+    }
+
+    fn send_xattrs(
+        &mut self,
+        place: &Location,
+        talk: &mut Conversation<'_>,
+    ) -> Result<(), CopyStop> {
+        let xattrs = self.places.entry(place).and_then(|(dir, name)| dir.xattrs(name));
+        let Some(xattrs) = found(xattrs)? else { return Ok(()) };
+        talk.send_step(&ResyncStep::Xattrs { at: place.clone() }, encode_xattrs(&xattrs))
     }
 }

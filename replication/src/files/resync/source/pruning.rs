@@ -86,6 +86,9 @@ impl ResyncSource {
                         let rank = (!extent.is_whole_file, links);
                         linked.push((rank, place.clone(), self.bytes_of(extent)));
                     }
+                    MissingPart::Xattrs if extent.has_attributes => {
+                        self.send_xattrs(place, talk)?
+                    }
                     MissingPart::Entries | MissingPart::Xattrs => {}
                 }
             }
@@ -142,6 +145,7 @@ impl ResyncSource {
                 if !self.places.excludes_as(&place, || status.kind == InodeKind::Directory) {
                     extent.is_tree |= dirty.is_tree;
                     extent.is_whole_file |= dirty.is_tree;
+                    extent.has_attributes |= extent.is_tree || dirty.is_listed;
                     extent.regions.extend(dirty.is_listed.then_some(0));
                     entries.push(OutlinedEntry { name, kind: outlined(&status) });
                     extents.push((place, extent));

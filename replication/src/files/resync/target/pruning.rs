@@ -16,11 +16,14 @@ use havre_core::replication::{
 use super::{ResyncTarget, SecondaryCopy, set_attributes, tolerating, unless_full};
 use crate::{
     files::{directories::ReplicatedDirectories, links},
-    fs::{FileHandle, ITSELF, InodeKind, InodeStatus, OpenFor, found, set_xattrs},
+    fs::{EntryOf, FileHandle, ITSELF, InodeKind, InodeStatus, OpenFor, Xattrs, found, set_xattrs},
 };
 
 /// A small file with more hard links is not examined, because that reads all names for each name.
 const LINKS_FEW: u32 = 8;
+/// Extended attributes of this size fit into an inode of 256 bytes, and need no block. Source:
+/// Linux, Documentation/filesystems/ext4/attributes.rst.
+const INODE_XATTR_BYTES: usize = 64;
 
 impl ResyncTarget {
     /// Returns the local entries that one batch of a listing spans but does not name.
@@ -65,6 +68,11 @@ impl ResyncTarget {
             let mut own = found(dir.status(name))?;
             if own.take_if(|own| !is_of_kind(own, *kind)).is_some() {
                 self.remove(places, &directory.join(name))?;
+            }
+            if own.is_some_and(|own| may_free_xattrs((&*dir, name), &own, *kind))
+                && self.prunable(places, &directory.join(name))?.is_some()
+            {
+                wants.push((index, MissingPart::Xattrs));
             }
             let (links, size, allocated) = match *kind {
                 OutlinedKind::Directory => {
@@ -160,6 +168,17 @@ const fn is_of_kind(own: &InodeStatus, kind: OutlinedKind) -> bool {
         InodeKind::File => matches!(kind, OutlinedKind::File(_)),
         _ => matches!(kind, OutlinedKind::Other { .. }),
     }
+}
+
+/// Returns whether an entry may have blocks of extended attributes that the source has freed.
+fn may_free_xattrs((dir, name): EntryOf<'_>, own: &InodeStatus, kind: OutlinedKind) -> bool {
+    let is_larger = match kind {
+        OutlinedKind::Directory => true,
+        OutlinedKind::File(it) => it.links == 1 && own.links == 1 && own.allocated > it.allocated,
+        OutlinedKind::Other { .. } => false,
+    };
+    let bytes = |all: Xattrs| all.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>();
+    is_larger && dir.xattrs(name).is_ok_and(|all| bytes(all) > INODE_XATTR_BYTES)
 }
 
 /// Truncates a file and punches its holes. Its attributes stay, because they may already be final.

@@ -9,7 +9,10 @@ use std::{
 use havre_core::config::module::{BarrierAcknowledgement::Durable, WriteMode};
 use havre_harness::need;
 use havre_replication::fs::{ITSELF, set_xattrs};
-use rustix::{fs::FallocateFlags, io::Errno};
+use rustix::{
+    fs::{FallocateFlags, XattrFlags},
+    io::Errno,
+};
 
 use super::{Pair, TestVolume, faults::SmallDisk, pattern, write_synced};
 use crate::storage::volume::{fs::root_handle, testkit::until};
@@ -75,6 +78,37 @@ fn extended_attributes_can_exchange_their_sizes() {
         set_xattrs(&*file, ITSELF, &wanted).expect("they fit");
         assert_eq!(file.xattrs(ITSELF).expect("read"), wanted);
     }
+}
+
+#[test]
+fn a_resync_frees_the_blocks_of_removed_extended_attributes_first() {
+    need::root();
+    let disk = SmallDisk::formatted(16 << 20, "mkfs.ext4", &["-q", "-F", "-b", "4096"]);
+    let mut pair = Pair::new(Durable, WriteMode::Back);
+    let peer = pair.target.settings.peer;
+    pair.target = TestVolume::new(disk.mount.clone(), Durable, WriteMode::Back, peer);
+    fs::create_dir(pair.source.path("z")).expect("mkdir");
+    let paths = Vec::from_iter((0..500).map(|number| pair.source.path(&format!("z/{number}"))));
+    for path in &paths {
+        // The values differ, because ext4 shares equal blocks.
+        let value = format!("{:3000}", path.display());
+        File::create(path).expect("create");
+        rustix::fs::setxattr(path, "user.a", value.as_bytes(), XattrFlags::empty()).expect("set");
+    }
+    pair.source.boot();
+    pair.serve();
+    pair.admit(true);
+    pair.follow();
+    pair.in_sync();
+    pair.target.crash();
+    pair.standalone();
+    let free = rustix::fs::statvfs(&disk.mount).map(|it| it.f_bfree * it.f_bsize).expect("statvfs");
+    write_synced(&pair.source.path("a"), &pattern(free as usize + (512 << 10), 1));
+    paths.iter().for_each(|path| rustix::fs::removexattr(path, "user.a").expect("remove"));
+    pair.admit(false);
+    pair.follow();
+    pair.in_sync();
+    pair.assert_equal_at_the_end();
 }
 
 #[test]
