@@ -76,7 +76,7 @@ fn a_restore_never_takes_damaged_data_for_the_point() {
     let site = site_with_changed_files(Disks::Directories);
     // A job of root's deletes old files. It reaches `.havre`, because the module is stopped.
     let cleaner = format!(
-        "cd {}; until find .havre/restore -name z ! -newer a -print -delete | grep -q z; do :; done",
+        "cd {}; until find .havre/restore -name z ! -newer a -print -delete | grep z; do :; done",
         site.data.display()
     );
     let mut shell = Command::new("timeout");

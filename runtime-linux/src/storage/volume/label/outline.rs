@@ -7,7 +7,7 @@
 //! | condition | excludes |
 //! |---|---|
 //! | The directory has the same origin. | another disk, or a copy |
-//! | Its top level has the same names, and no entry has changed since the stop. | a restored backup |
+//! | The top level has the same names, and no entry has changed since. | a restored backup |
 //! | An entry has changed about when the application last wrote. | an older snapshot of the disk |
 //! | The notes are the same. | an outline from before a later run |
 
