@@ -121,7 +121,7 @@ fn a_nested_file_system_is_reported_when_it_is_accessed() {
     assert_eq!(error.kind(), std::io::ErrorKind::CrossesDevices);
     let events = std::mem::take(&mut source.state.reports.events);
     source.end(&node.settings);
-    crate::fuse::unmount(&inside).expect("unmount");
+    assert!(crate::fuse::unmount(&inside).is_err(), "a misplaced tmpfs ends with the role");
     let [VolumeEvent::Warning(text)] = &events[..] else { panic!("{events:?}") };
     assert!(text.contains(": inside is another file system"), "{text}");
 }
