@@ -61,6 +61,7 @@ fn post(page: &Tab, path: &str) -> Value {
 
 #[test]
 fn routine_jobs_need_no_shell_and_no_xml() {
+    crate::need::programs(&["ip"]);
     let mut site = ConsoleSite::start();
     let page = site.open(1, SETTINGS);
     page.wait_for_verdict("protected");

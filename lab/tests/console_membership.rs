@@ -230,6 +230,7 @@ fn an_unfit_spare_gets_no_module_and_a_dead_spare_blocks_no_replacement() {
 
 #[test]
 fn the_command_line_changes_addresses_networks_and_the_witness() {
+    crate::need::programs(&["ip"]);
     let mut site = ConsoleSite::start();
     let (client, begun) = (site.client(), Instant::now());
     let refusal = |site: &ConsoleSite, node, words: &str, cause: &str| {

@@ -188,7 +188,7 @@ fn samba(site: &Servers) {
 
 fn apache(site: &Servers) {
     let values = "VIRTUAL_IP=10.77.0.105 --set PORT=81";
-    let Some(it) = Checked::install(site, "apache", "apache2", values) else { return };
+    let Some(it) = Checked::install(site, "apache", "apache2ctl", values) else { return };
     it.on(1, "echo Lisen 81 >>/etc/apache2/ports.conf");
     it.is_refused(&["does not listen on port 81", "Invalid command 'Lisen'"]);
 }
