@@ -97,7 +97,9 @@ def optional_packages() -> set[str]:
     optional = {name for name, package in installed().items() if not package.is_basic}
     due = list(installed().keys() - optional)
     while due:
-        needed = optional.intersection(name for it in installed()[due.pop()].needs for name in it)
+        # Any package that provides a needed name, such as awk, may stand in for another.
+        wanted = {name for it in installed()[due.pop()].needs for name in it}
+        needed = {name for name in optional if installed()[name].names & wanted}
         optional -= needed
         due += needed
     return optional
