@@ -90,6 +90,7 @@ pub(super) mod init {
     pub(crate) const INIT_EXT: u64 = 1 << 30;
     pub(crate) const DIRECT_IO_ALLOW_MMAP: u64 = 1 << 36;
     pub(crate) const HAS_RESEND: u64 = 1 << 39;
+    pub(crate) const REQUEST_TIMEOUT: u64 = 1 << 42;
 }
 
 /// The bits of a SETATTR request that say which fields are valid.

@@ -181,3 +181,56 @@ impl ServedFiles {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::{fs, num::NonZeroU16, path::Path, thread, time::Instant};
+
+    use havre_core::config::module::WriteMode;
+    use havre_harness::need;
+
+    use super::*;
+    use crate::{
+        fuse::{self, FuseSession, MountOptions, PassThrough, abi::ROOT},
+        storage::volume::testkit::until,
+    };
+
+    /// The kernel's shortest timeout, which is also the interval between its checks.
+    const TIMEOUT_S: NonZeroU16 = NonZeroU16::new(15).expect("it is not zero");
+
+    #[test]
+    fn a_notification_that_outlives_its_daemon_does_not_hold_the_mount_for_good() {
+        need::root();
+        need::that(Path::new("/proc/sys/fs/fuse/max_request_timeout").exists(), "Linux 6.15");
+        let directory = tempfile::tempdir().expect("tempdir");
+        let path = directory.path().join("file");
+        fs::write(&path, "content").expect("write");
+        let options = MountOptions::new(0, WriteMode::Back);
+        let options = MountOptions { request_timeout_s: Some(TIMEOUT_S), ..options };
+        let mut session = FuseSession::mount(directory.path(), options).expect("mount");
+        let opening = thread::spawn(move || fs::File::open(path).expect("open"));
+        while !opening.is_finished() {
+            session.turn(&mut PassThrough);
+        }
+        let file = opening.join().expect("the file is open");
+        // The read-ahead locks a page until its request is answered, which never happens.
+        rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::WillNeed).expect("fadvise");
+        let about = session.files.tree.stat_child(ROOT, b"file").expect("stat");
+        let node = session.files.tree.number_of(&about);
+        session.files.notices.send(Notice::Outdated { node });
+        let device = Arc::downgrade(&session.files.device);
+        drop(session);
+
+        let end = Instant::now() + Duration::from_secs(u64::from(TIMEOUT_S.get()) * 4);
+        let is_sending = || device.strong_count() > 0;
+        thread::sleep(Duration::from_secs(1));
+        let was_blocked = is_sending();
+        while is_sending() && Instant::now() < end {
+            thread::sleep(Duration::from_millis(100));
+        }
+        let stays_blocked = is_sending();
+        fuse::unmount(directory.path()).expect("unmount");
+        until("the end of the sender", || !is_sending());
+        assert_eq!((was_blocked, stays_blocked), (true, false));
+    }
+}

@@ -1,5 +1,7 @@
 //! The options of a FUSE mount.
 
+use std::num::NonZeroU16;
+
 use havre_core::config::module::{DirectWrites, WriteMode};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -20,13 +22,23 @@ pub struct MountOptions {
     /// The ID of the mounting daemon. It becomes part of the source name in the mount table. The
     /// default, 0, stands for no particular daemon.
     pub owner: u64,
+    /// The kernel aborts the mount if a request stays unanswered for this many seconds. Kernels
+    /// before Linux 6.15 ignore it. By default there is no limit.
+    pub request_timeout_s: Option<NonZeroU16>,
 }
 
 impl MountOptions {
     /// Returns the default options for the directory with index `root`.
     pub const fn new(root: u8, write: WriteMode) -> Self {
-        let direct = DirectWrites::Serial;
-        Self { root, write, direct, descriptors_max: 4096, copy_range: false, owner: 0 }
+        Self {
+            root,
+            write,
+            direct: DirectWrites::Serial,
+            descriptors_max: 4096,
+            copy_range: false,
+            owner: 0,
+            request_timeout_s: None,
+        }
     }
 
     /// Returns whether the kernel's write-back cache is used. With this cache, the kernel maintains

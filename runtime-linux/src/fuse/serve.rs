@@ -1,6 +1,6 @@
 //! Handles the FUSE requests that change nothing. They get their reply immediately.
 
-use std::mem::MaybeUninit;
+use std::{mem::MaybeUninit, num::NonZeroU16};
 
 use rustix::{
     fs::{OFlags, RawDir, SeekFrom, Statx},
@@ -358,6 +358,9 @@ impl ServedFiles {
         if self.options.caches_writes() {
             wanted |= init::WRITEBACK_CACHE;
         }
+        if self.options.request_timeout_s.is_some() {
+            wanted |= init::REQUEST_TIMEOUT;
+        }
         if offered & init::HAS_RESEND == 0 {
             self.warnings.push(
                 "this kernel cannot hand a mount over to a new daemon (Linux 6.9 and newer can): \
@@ -385,6 +388,9 @@ impl ServedFiles {
         self.out.put16((WRITE_BYTES_MAX / 4096) as u16);
         self.out.put16(0);
         self.out.put32((flags >> 32) as u32);
+        // `max_stack_depth`.
+        self.out.put32(0);
+        self.out.put16(self.options.request_timeout_s.map_or(0, NonZeroU16::get));
         self.out.resize(64, 0);
         Ok(())
     }

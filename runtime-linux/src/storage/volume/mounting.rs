@@ -6,13 +6,14 @@
 //! sessions.
 
 use std::{
+    num::NonZeroU16,
     os::fd::{AsFd as _, OwnedFd},
     path::{Path, PathBuf},
 };
 
 use rustix::io::Errno;
 
-use super::{elsewhere, readonly, settings::VolumeSettings};
+use super::{elsewhere, readonly, settings::VolumeSettings, watch::is_in_container};
 use crate::{
     fuse::{self, DescriptorKeeper as _, FuseSession, MountOptions, MountedFileSystem},
     storage::{
@@ -20,6 +21,14 @@ use crate::{
         volume::error::VolumeError,
     },
 };
+
+/// The kernel aborts a container's mount if a request has waited this long.
+///
+/// If a container is killed during a cache notification, the sender keeps the connection open, and
+/// waits for a reply that no process can send any more. Only the kernel can then end the container.
+/// On a host, the next daemon aborts the mount. The limit is high, because it also ends a request
+/// that waits for a slow disk.
+const CONTAINER_REQUEST_TIMEOUT_S: NonZeroU16 = NonZeroU16::new(600).expect("it is not zero");
 
 /// Mounts FUSE over `directory`. If the descriptor store has kept a session for that directory,
 /// resumes the session instead.
@@ -39,7 +48,11 @@ fn mount_or_resume(
     options: MountOptions,
 ) -> Result<FuseSession, VolumeError> {
     let explain = |error: Errno| VolumeError::at(directory, error);
-    let options = MountOptions { owner: owner(settings.descriptor_store.as_deref()), ..options };
+    let options = MountOptions {
+        owner: owner(settings.descriptor_store.as_deref()),
+        request_timeout_s: is_in_container().then_some(CONTAINER_REQUEST_TIMEOUT_S),
+        ..options
+    };
     let descriptor_store = connect(settings);
     if is_ours(settings, directory) {
         if let Some(descriptor_store) = &descriptor_store
