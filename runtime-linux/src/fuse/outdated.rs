@@ -4,7 +4,12 @@
 //! Without this update, the application would read stale content and write it back. The
 //! application's changes would also be replicated under names that the files no longer have.
 
-use std::collections::BTreeSet;
+use std::{
+    collections::BTreeSet,
+    ffi::OsStr,
+    os::unix::ffi::OsStrExt as _,
+    path::{Path, PathBuf},
+};
 
 use rustix::io::Errno;
 
@@ -19,15 +24,17 @@ use super::{
 impl FuseSession {
     /// Refreshes these paths, which another process may have written, created, removed or renamed.
     /// For a directory, also drops the entries that it has lost.
-    pub fn outdate(&mut self, paths: &[&[u8]]) {
-        if paths.is_empty() {
-            return;
-        }
+    ///
+    /// `mount_points` are the paths in this mount that other mounts cover, in any namespace.
+    pub fn outdate(&mut self, paths: &[&[u8]], mount_points: &BTreeSet<PathBuf>) {
         let (files, mut nodes) = (&mut self.files, OutdatedNodes::default());
         let names: BTreeSet<&[u8]> =
             paths.iter().filter_map(|path| path.rsplit(|byte| *byte == b'/').next()).collect();
         // Learn the new names first, so that a renamed file always has a name.
-        let learned = paths.iter().try_for_each(|path| files.learn_again(path, &mut nodes));
+        let learned = paths.iter().try_for_each(|path| {
+            let is_covered = mount_points.contains(Path::new(OsStr::from_bytes(path)));
+            files.learn_again(path, is_covered, &mut nodes)
+        });
         let is_due = |parent, name: &[u8]| names.contains(name) || nodes.named.contains(&parent);
         if let Err(error) = learned.and_then(|()| files.drop_lost_names(is_due)) {
             tracing::error!(%error, "the node table's memory cannot be written");
@@ -63,7 +70,12 @@ impl ServedFiles {
         }
     }
 
-    fn learn_again(&mut self, path: &[u8], nodes: &mut OutdatedNodes) -> Result<(), Errno> {
+    fn learn_again(
+        &mut self,
+        path: &[u8],
+        is_covered: bool,
+        nodes: &mut OutdatedNodes,
+    ) -> Result<(), Errno> {
         let (mut parent, mut met) = (ROOT, Vec::new());
         let mut names = path.split(|byte| *byte == b'/').filter(|name| !name.is_empty()).peekable();
         nodes.named.extend(names.peek().is_none().then_some(ROOT));
@@ -74,8 +86,8 @@ impl ServedFiles {
             if names.peek().is_none() {
                 // Make the kernel drop a file's cached name, because only then does it learn the
                 // file's new length. Keep a directory's name, because the directory may be the
-                // working directory of a process.
-                let stays = self.tree.kind(node) == Ok(DIRECTORY);
+                // working directory of a process. Dropping a name also detaches the mounts on it.
+                let stays = is_covered || self.tree.kind(node) == Ok(DIRECTORY);
                 self.notices.send(Notice::OutdatedName { parent, name: name.into(), stays });
                 nodes.named.insert(node);
             }

@@ -2,6 +2,7 @@
 //! none of the application's data, so they do not bypass replication.
 
 use std::{
+    collections::BTreeSet,
     ffi::OsStr,
     io,
     os::{
@@ -29,9 +30,9 @@ use rustix::{
 use super::{
     fs::{magic_path, root_handle},
     restrict::restrict,
-    ways::{MountEntry, mounts, resolved},
+    ways::{FileSystemPlace, MountEntry, MountNamespace, mounts, namespaces, resolved},
 };
-use crate::process::namespace;
+use crate::{fuse, process::namespace};
 
 /// The file systems that only show the state of the kernel.
 const KERNEL_KINDS: &str = "binfmt_misc bpf cgroup cgroup2 configfs debugfs devpts devtmpfs \
@@ -63,6 +64,23 @@ fn mounts_inside(directory: &Path) -> Vec<(PathBuf, MountEntry)> {
     let (top, table) = (resolved(directory), mounts(Path::new("/proc/self")).unwrap_or_default());
     let below = table.into_iter().filter(|mount| mount.point != top);
     below.filter_map(|it| Some((it.point.strip_prefix(&top).ok()?.to_owned(), it))).collect()
+}
+
+/// Returns the mount points on Havre's mount over `directory`, in all namespaces, as paths within
+/// that directory.
+pub(super) fn points_on(directory: &Path) -> BTreeSet<PathBuf> {
+    let (top, namespaces) = (fuse::resolved(directory), namespaces());
+    let mut own = namespaces.first().into_iter().flat_map(|it| &it.mounts);
+    let ours = own.find(|it| it.point == top && fuse::is_replicated(&it.kind));
+    let mut points = BTreeSet::new();
+    for MountNamespace { mounts, .. } in &namespaces {
+        for parent in mounts.iter().filter(|it| ours.is_some_and(|ours| it.device == ours.device)) {
+            let children = mounts.iter().filter(|it| it.parent == parent.id);
+            let places = children.filter_map(|it| FileSystemPlace::under(parent, &it.point));
+            points.extend(places.filter_map(|it| Some(it.path.strip_prefix("/").ok()?.into())));
+        }
+    }
+    points
 }
 
 /// Returns a mount point inside `directory` that may hold data.

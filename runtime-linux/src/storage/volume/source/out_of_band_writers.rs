@@ -10,6 +10,7 @@ use crate::storage::volume::{
     offline_changes::KnownCopyState,
     out_of_band_writers::{self, ForeignWriterReport, WatchedRole},
     settings::VolumeSettings,
+    system_mounts,
 };
 
 /// Adds to `reason` that it concerns the primary, because a refused secondary displays this text
@@ -49,7 +50,11 @@ impl SourceDataPath {
                 ForeignWriterReport::Outdated { places } => {
                     for (session, root) in self.sessions.iter_mut().zip(0..=u8::MAX) {
                         let here = places.iter().filter(|place| place.root == root);
-                        session.outdate(&here.map(|place| &place.path[..]).collect::<Vec<_>>());
+                        let paths = Vec::from_iter(here.map(|place| &place.path[..]));
+                        if !paths.is_empty() {
+                            let directory = &self.directories[usize::from(root)];
+                            session.outdate(&paths, &system_mounts::points_on(directory));
+                        }
                     }
                 }
                 ForeignWriterReport::Written { items, reason } => {

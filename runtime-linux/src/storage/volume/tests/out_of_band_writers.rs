@@ -213,6 +213,38 @@ fn out_of_band_metadata_changes_are_replicated_and_seen_by_the_application() {
 }
 
 #[test]
+fn the_mounts_on_a_file_survive_a_change_of_that_file_in_every_namespace() {
+    need::root();
+    let (mut pair, host) = (detecting_pair(), tempdir().expect("tempdir"));
+    for name in ["here", "there", "plain"] {
+        write_synced(&pair.source.path(name), b"");
+    }
+    write_synced(&host.path().join("hosts"), b"mounted");
+    let mut bypass = Shell::start("sh", &[]);
+    bypass.keep(&format!("cd {}", pair.source.dir.display()));
+    begin(&mut pair);
+    let mut users = [(Shell::apart(), "there"), (Shell::start("sh", &[]), "here")];
+    for (shell, name) in &mut users {
+        let (from, to) = (host.path().join("hosts"), pair.source.path(name));
+        assert!(shell.run(&format!("mount --bind -o ro {} {}", from.display(), to.display())));
+    }
+    assert_eq!(fs::read(pair.source.path("plain")).expect("read"), b"");
+    for (change, content) in
+        [("touch here there; echo 1 >plain", "1\n"), ("echo 22 >plain", "22\n")]
+    {
+        bypass.keep(change);
+        resync_after_loss(&mut pair);
+        until("the new content", || {
+            fs::read_to_string(pair.source.path("plain")).is_ok_and(|found| found == content)
+        });
+    }
+    let are_mounted = users
+        .each_mut()
+        .map(|(shell, name)| shell.run(&format!("umount {}", pair.source.path(name).display())));
+    assert_eq!(are_mounted, [true, true]);
+}
+
+#[test]
 fn the_timestamp_reveals_unreported_writes_to_a_file_that_another_process_holds() {
     need::root();
     let mut pair = detecting_pair();
