@@ -179,6 +179,12 @@ pub trait FileHandle: Any + Debug + Send + Sync {
     /// write it back.
     fn expect_sync(&self, _range: Range<u64>) {}
 
+    /// Returns whether overwriting or cutting off a part of this file may free none of its space.
+    /// Btrfs keeps an extent of up to 128 MiB for as long as any of its bytes is in use.
+    fn keeps_replaced_data(&self) -> bool {
+        false
+    }
+
     /// Keeps a nameless file on disk under `number`, so that the file need not stay open. `self`
     /// must be a replicated directory. Only a file that never had a name can be stashed. A file
     /// that has lost its last name can never be linked again, so the call fails with `NotFound`.

@@ -272,6 +272,11 @@ fn grow(data: &mut Vec<Option<u8>>, end: u64) {
 }
 
 impl FileHandle for SimulatedHandle {
+    /// Claims the behaviour of Btrfs, so that a resync which runs out of space gives files up.
+    fn keeps_replaced_data(&self) -> bool {
+        true
+    }
+
     fn open(&self, path: &[u8], purpose: OpenFor) -> io::Result<Handle> {
         let (number, kind) = self.read(path, |number, inode| (number, inode.kind))?;
         match (purpose, kind) {

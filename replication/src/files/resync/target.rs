@@ -28,12 +28,14 @@ use crate::{
 };
 
 mod linked;
+mod patched;
 mod pruning;
 mod writing;
 
 pub(in crate::files) use self::writing::set_attributes;
 use self::{
     linked::LinkGroups,
+    patched::PatchedFiles,
     writing::{RewrittenFile, is_running},
 };
 
@@ -54,6 +56,7 @@ pub struct ResyncTarget {
     empty: HashSet<Location>,
     /// The file that is being written.
     open: Option<RewrittenFile>,
+    patched: PatchedFiles,
     /// The file that is being compared, and how many bytes from its start were found to be equal.
     equal: Option<(Location, u64)>,
     /// The number of *displaced* directories. These held excluded files, and were quarantined
@@ -103,6 +106,19 @@ impl ResyncTarget {
         &mut self,
         places: &mut ReplicatedDirectories,
         dirty: &mut DirtySet,
+        step: &ResyncStep,
+        payload: &[u8],
+    ) -> io::Result<Option<StepAnswer>> {
+        let answer = self.perform(SecondaryCopy { places, dirty }, step, payload);
+        if answer.as_ref().is_err_and(|error| error.kind() == ErrorKind::StorageFull) {
+            self.give_up_patched(SecondaryCopy { places, dirty }, step.places()[0])?;
+        }
+        answer
+    }
+
+    fn perform(
+        &mut self,
+        SecondaryCopy { places, dirty }: SecondaryCopy<'_>,
         step: &ResyncStep,
         payload: &[u8],
     ) -> io::Result<Option<StepAnswer>> {

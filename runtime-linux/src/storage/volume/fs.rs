@@ -329,6 +329,10 @@ impl FileHandle for LinuxHandle {
         EARLY.with_borrow_mut(|early| early.written(&self.0, range.start, len));
     }
 
+    fn keeps_replaced_data(&self) -> bool {
+        btrfs::holds(&self.0)
+    }
+
     fn stash(&self, file: &dyn FileHandle, number: u64) -> io::Result<()> {
         Ok(unnamed::keep(self.0.as_fd(), descriptor(file).as_fd(), number)?)
     }

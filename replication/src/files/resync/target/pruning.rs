@@ -13,7 +13,7 @@ use havre_core::replication::{
     record::{AllocateMode, Location},
 };
 
-use super::{ResyncTarget, SecondaryCopy, set_attributes, tolerating, unless_full};
+use super::{PatchedFiles, ResyncTarget, SecondaryCopy, set_attributes, tolerating, unless_full};
 use crate::{
     files::{directories::ReplicatedDirectories, links},
     fs::{EntryOf, FileHandle, ITSELF, InodeKind, InodeStatus, OpenFor, Xattrs, found, set_xattrs},
@@ -145,12 +145,13 @@ impl ResyncTarget {
         }
         for (own, name, _) in files.values().filter(|(it, ..)| it.kind == InodeKind::File) {
             // The comparison replaces a program that is running.
-            tolerating(&[ErrorKind::ExecutableFileBusy], free_surplus(places, name, own, shrunk))?;
+            let freed = free_surplus(places, name, own, shrunk, &mut self.patched);
+            tolerating(&[ErrorKind::ExecutableFileBusy], freed)?;
         }
         Ok(())
     }
 
-    fn prunable(
+    pub(super) fn prunable(
         &self,
         places: &mut ReplicatedDirectories,
         at: &Location,
@@ -184,9 +185,10 @@ fn may_free_xattrs((dir, name): EntryOf<'_>, own: &InodeStatus, kind: OutlinedKi
 /// Truncates a file and punches its holes. Its attributes stay, because they may already be final.
 fn free_surplus(
     places: &ReplicatedDirectories,
-    file: &Location,
+    place: &Location,
     own: &InodeStatus,
     ShrunkFile { footprint, holes, .. }: &ShrunkFile,
+    patched: &mut PatchedFiles,
 ) -> io::Result<()> {
     // Reserved blocks look like holes, and may lie beyond the end. Only the totals reveal them.
     let has_reserve =
@@ -195,7 +197,7 @@ fn free_surplus(
     if !is_long && holes.is_empty() {
         return Ok(());
     }
-    let file = places.open(file, OpenFor::Writing)?;
+    let file = places.open(place, OpenFor::Writing)?;
     let mut filled: Vec<Range<u64>> = Vec::new();
     for hole in holes {
         if has_reserve || file.next_data(hole.start)?.is_some_and(|data| data < hole.end) {
@@ -206,6 +208,7 @@ fn free_surplus(
         return Ok(());
     }
     let xattrs = file.xattrs(ITSELF)?;
+    patched.note(place, &*file, own.allocated.saturating_sub(footprint.allocated))?;
     // Splitting an extent can need a block. Pruning other files may free one for the comparison.
     if is_long {
         unless_full(file.set_len(own.size.min(footprint.size)))?;

@@ -1,6 +1,9 @@
 //! Writes the content of a file on the secondary during a resync.
 
-use std::io::{self, ErrorKind};
+use std::{
+    io::{self, ErrorKind},
+    sync::Arc,
+};
 
 use havre_core::replication::{
     item::ComparedAttributes,
@@ -61,6 +64,7 @@ impl ResyncTarget {
         if let Some(quarantine) = &mut self.quarantine {
             quarantine.before_writing(places, file.root, bytes.len() as u64)?;
         }
+        self.note_replaced(places, file, offset, bytes.len() as u64)?;
         let open = self.shut_file(places, file)?;
         open.write_at(bytes, offset)?;
         // Announce the sync now, because the resync cannot finish until this data is on the disk.
@@ -85,7 +89,23 @@ impl ResyncTarget {
             return Ok(());
         }
         self.keep_copy(places, file)?;
+        self.note_replaced(places, file, offset, len)?;
         self.shut_file(places, file)?.allocate(AllocateMode::PunchHole, offset..end)
+    }
+
+    fn note_replaced(
+        &mut self,
+        places: &ReplicatedDirectories,
+        file: &Location,
+        offset: u64,
+        len: u64,
+    ) -> io::Result<()> {
+        let open = self.opened(places, file)?;
+        let (is_new, open) = (open.new, Arc::clone(&open.file));
+        if is_new || !open.keeps_replaced_data() || open.next_data(offset)? != Some(offset) {
+            return Ok(());
+        }
+        self.patched.note(file, &*open, len)
     }
 
     /// Creates a new, empty file. The old file is not truncated, because it may have other names.
@@ -174,6 +194,7 @@ impl ResyncTarget {
         let status = self.file(places, file)?.status(ITSELF)?;
         if status.size != size {
             self.keep_copy(places, file)?;
+            self.note_replaced(places, file, size, status.size.saturating_sub(size))?;
             self.file(places, file)?.set_len(size)?;
         }
         if self.equal.take().is_some_and(|(known, end)| known == *file && end >= size) {

@@ -9,9 +9,13 @@ const BTRFS_SUPER_MAGIC: i64 = 0x9123_683e;
 /// Fills a structure of 1,024 bytes, whose bytes 16 to 31 are the file system's UUID.
 const BTRFS_IOC_FS_INFO: libc::Ioctl = 0x8400_941F_u32 as libc::Ioctl;
 
+pub(super) fn holds(file: &OwnedFd) -> bool {
+    rustix::fs::fstatfs(file).is_ok_and(|it| it.f_type == BTRFS_SUPER_MAGIC)
+}
+
 /// Returns `None` for other file systems, and if sysfs is missing.
 pub(super) fn promised_bytes(file: &OwnedFd) -> Option<u64> {
-    rustix::fs::fstatfs(file).ok().filter(|it| it.f_type == BTRFS_SUPER_MAGIC)?;
+    holds(file).then_some(())?;
     let mut info = [0u8; 1024];
     // SAFETY: the descriptor is open, and the buffer has the size that the ioctl writes.
     if unsafe { libc::ioctl(file.as_raw_fd(), BTRFS_IOC_FS_INFO, info.as_mut_ptr()) } != 0 {

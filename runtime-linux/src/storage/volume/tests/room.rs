@@ -6,7 +6,10 @@ use std::{
     process::{Command, Stdio},
 };
 
-use havre_core::config::module::{BarrierAcknowledgement::Durable, WriteMode};
+use havre_core::{
+    config::module::{BarrierAcknowledgement::Durable, WriteMode},
+    effect::VolumeEvent,
+};
 use havre_harness::need;
 use havre_replication::fs::{ITSELF, set_xattrs};
 use rustix::{
@@ -108,6 +111,53 @@ fn a_resync_frees_the_blocks_of_removed_extended_attributes_first() {
     pair.admit(false);
     pair.follow();
     pair.in_sync();
+    pair.assert_equal_at_the_end();
+}
+
+#[test]
+fn a_resync_ends_on_btrfs_although_patched_files_keep_their_old_data() {
+    need::root();
+    let disk = SmallDisk::formatted(200 << 20, "mkfs.btrfs", &["-q"]);
+    let mut pair = Pair::new(Durable, WriteMode::Back);
+    let peer = pair.target.settings.peer;
+    pair.target = TestVolume::new(disk.mount.clone(), Durable, WriteMode::Back, peer);
+    let free =
+        rustix::fs::statvfs(&disk.mount).map(|it| it.f_bavail * it.f_bsize).expect("statvfs");
+    let content = |salt| pattern(free as usize / 10 * 7, salt);
+    let [first, second, other] = ["first", "second", "other"].map(|name| pair.source.path(name));
+    write_synced(&first, &content(1));
+    pair.source.boot();
+    pair.serve();
+    pair.admit(true);
+    pair.follow();
+    pair.in_sync();
+    let changes: [&dyn Fn(); 3] = [
+        &|| write_synced(&first, &content(2)),
+        &|| {
+            let file = File::options().write(true).open(&first);
+            file.and_then(|it| it.set_len(1 << 16)).expect("truncate");
+            write_synced(&second, &content(3));
+            fs::hard_link(&second, &other).expect("link");
+        },
+        &|| write_synced(&second, &content(4)),
+    ];
+    for change in changes {
+        pair.target.crash();
+        pair.standalone();
+        change();
+        pair.admit(false);
+        pair.follow();
+        let has_failed = pair.target.wait(|event| match event {
+            VolumeEvent::CaughtUp { .. } => Some(false),
+            VolumeEvent::Failed { .. } => Some(true),
+            _ => None,
+        });
+        if has_failed {
+            resync(&mut pair);
+        } else {
+            pair.source.wait_caught_up();
+        }
+    }
     pair.assert_equal_at_the_end();
 }
 
