@@ -28,6 +28,7 @@ use std::{
     path::Path,
     process::{Child, ChildStdin, ChildStdout, Command, Stdio},
     sync::{Arc, Mutex, PoisonError},
+    thread::JoinHandle,
     time::Duration,
 };
 
@@ -48,6 +49,8 @@ use self::{
 pub const COMMAND: &str = "guard";
 /// The line that the watchdog prints when it is ready.
 const READY: &str = "ready";
+/// The pause before a watchdog that has died is started again.
+const RESTART_PAUSE: Duration = Duration::from_millis(200);
 
 /// The daemon's handle to a running watchdog, with the deadlines that were sent to it.
 #[derive(Debug)]
@@ -57,7 +60,8 @@ pub struct Watchdog {
     /// directory.
     handover: Option<HandoverWriter>,
     deadlines: Deadlines,
-    process: Child,
+    /// The thread that replaces the process if it dies. It ends with the last process.
+    keeper: JoinHandle<()>,
     pipes: WatchdogPipes,
 }
 
@@ -73,6 +77,35 @@ impl WatchdogPipes {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
     }
 
+    fn are_closed(&self) -> bool {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).is_none()
+    }
+
+    /// Starts a new watchdog whenever the last one has died, until the pipes are closed.
+    fn keep_running(&self, mut process: Child, mut program: Command) {
+        loop {
+            let status = process.wait();
+            if self.are_closed() {
+                return;
+            }
+            tracing::warn!(?status, "the watchdog has exited, and is started again");
+            let mut pause = RESTART_PAUSE;
+            process = loop {
+                std::thread::sleep(pause);
+                match spawn(&mut program) {
+                    Ok((process, ends)) => {
+                        let mut pipes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+                        *pipes = pipes.is_some().then_some(ends);
+                        break process;
+                    }
+                    Err(_) if self.are_closed() => return,
+                    Err(error) => tracing::error!(%error, "the watchdog cannot be started"),
+                }
+                pause = RESTART_PAUSE * 25;
+            };
+        }
+    }
+
     /// Makes the watchdog reload the modules, and waits until it has done so.
     ///
     /// # Errors
@@ -83,6 +116,19 @@ impl WatchdogPipes {
         to.write_all(b"r")?;
         wait_until_ready(from)
     }
+}
+
+/// Starts a watchdog process, and waits until it is ready.
+fn spawn(program: &mut Command) -> io::Result<(Child, PipeEnds)> {
+    let mut process = program.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+    let to = process.stdin.take().expect("a pipe was asked for");
+    let mut from = BufReader::new(process.stdout.take().expect("a pipe was asked for"));
+    if let Err(error) = wait_until_ready(&mut from) {
+        // The process may have ended already.
+        let _ = (process.kill(), process.wait());
+        return Err(error);
+    }
+    Ok((process, (to, from)))
 }
 
 /// Waits until the watchdog reports that it is ready.
@@ -114,12 +160,9 @@ impl Watchdog {
         let deadlines = left_by_earlier_run(state_dir, clock)?;
         program.arg(COMMAND).arg(state_dir).arg(owner.to_string());
         program.args(memory.iter().map(|(_, path)| path));
-        let mut process = program.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
-        // Wait until the new watchdog is ready, because the previous run's watchdog exits as soon
+        // The new watchdog must be ready first, because the previous run's watchdog exits as soon
         // as it reads the new owner.
-        let to = process.stdin.take().expect("a pipe was asked for");
-        let mut from = BufReader::new(process.stdout.take().expect("a pipe was asked for"));
-        wait_until_ready(&mut from)?;
+        let (process, ends) = spawn(&mut program)?;
         let mut memory = memory.map(|(file, _)| WatchdogFile::new(file, owner));
         memory.iter_mut().try_for_each(|file| file.publish(&deadlines))?;
         // This write makes the previous watchdog exit, so it must finish before any deadline is
@@ -130,8 +173,10 @@ impl Watchdog {
             Some(file) => (file, Some(HandoverWriter::start(on_disk)?)),
             None => (on_disk, None),
         };
-        let pipes = WatchdogPipes(Arc::new(Mutex::new(Some((to, from)))));
-        Ok(Self { file, handover, deadlines, process, pipes })
+        let pipes = WatchdogPipes(Arc::new(Mutex::new(Some(ends))));
+        let (kept, thread) = (pipes.clone(), std::thread::Builder::new());
+        let keeper = thread.spawn(move || kept.keep_running(process, program))?;
+        Ok(Self { file, handover, deadlines, keeper, pipes })
     }
 
     pub fn pipes(&self) -> WatchdogPipes {
@@ -173,7 +218,7 @@ impl Drop for Watchdog {
     fn drop(&mut self) {
         self.pipes.close();
         for _ in 0..100 {
-            if !self.deadlines.is_empty() || !matches!(self.process.try_wait(), Ok(None)) {
+            if !self.deadlines.is_empty() || self.keeper.is_finished() {
                 return;
             }
             std::thread::sleep(Duration::from_millis(1));
