@@ -183,6 +183,37 @@ fn fails_over_after(command: &str) {
     fixture.nothing_is_lost(fault);
 }
 
+/// Returns the PID of the daemon's live child that runs the hidden subcommand `command`.
+fn helper_of(daemon: u32, command: &str) -> Option<String> {
+    let threads = fs::read_dir(format!("/proc/{daemon}/task")).ok()?.flatten();
+    let lists = threads.filter_map(|it| fs::read_to_string(it.path().join("children")).ok());
+    let mut children = lists.flat_map(|it| Vec::from_iter(it.split_whitespace().map(String::from)));
+    children.find(|pid| {
+        let words = fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+        words.split('\0').nth(1) == Some(command)
+    })
+}
+
+#[test]
+fn a_killed_watchdog_and_descriptor_store_are_replaced_so_that_a_restart_is_still_a_pause() {
+    let mut fixture = PairUnderLoad::start();
+    let (before, fault) = (fixture.application(0), Instant::now());
+    let daemon = fixture.pair.cluster.daemon_pid(0).expect("the daemon runs");
+    for command in ["guard", "holder"] {
+        let old = helper_of(daemon, command).expect("the daemon has started it");
+        let killed = Command::new("sh").args(["-c", "kill -9 $0", &old]).status();
+        assert!(killed.is_ok_and(|status| status.success()));
+        let is_replaced = || helper_of(daemon, command).is_some_and(|new| new != old);
+        assert!(comes_true(is_replaced), "{command} is not started again");
+    }
+    assert!(fixture.workload.wait_for(100, LIMIT), "the application does not respond");
+    fixture.pair.cluster.kill_daemon(0).expect("the daemon runs");
+    fixture.pair.cluster.start(0).expect("it starts again");
+    fixture.pair.wait_for(0, State::Prim, LIMIT).expect("it resumes as primary");
+    assert_eq!(fixture.application(0), before, "the application was restarted");
+    fixture.nothing_is_lost(fault);
+}
+
 #[test]
 fn the_watchdog_stops_the_application_of_a_dead_daemon_and_the_peer_takes_over() {
     let mut fixture = PairUnderLoad::start();

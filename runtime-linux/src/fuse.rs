@@ -241,11 +241,6 @@ impl FuseSession {
         }
     }
 
-    /// Sets the keeper, which holds the descriptors of unlinked files open if this process dies.
-    pub fn set_keeper(&mut self, keeper: Box<dyn DescriptorKeeper>) {
-        self.files.keeper = keeper;
-    }
-
     /// Sets the paths that are not replicated. If an excluded file also has a replicated name, its
     /// changes are reported under that name.
     pub fn exclude(&mut self, excluded: ExcludedEntries) {

@@ -82,6 +82,7 @@ impl DataPathPair {
                 peer: SocketAddr::new(Cable::address(1 - end), PORT),
                 security: security.clone(),
                 descriptor_store: None,
+                descriptor_store_program: None,
                 trust: SyncTrust::noted_in(bases[end].join("unsynced")),
                 seed: 1,
             });

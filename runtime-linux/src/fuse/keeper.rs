@@ -1,7 +1,9 @@
 //! The interface between a mount and the descriptor store. The store is a process that keeps
 //! descriptors open while the daemon restarts.
 
-use std::os::fd::BorrowedFd;
+use std::os::fd::{AsFd as _, BorrowedFd};
+
+use super::FuseSession;
 
 /// Keeps duplicates of the descriptors of unlinked files.
 pub trait DescriptorKeeper: Send {
@@ -13,6 +15,24 @@ pub trait DescriptorKeeper: Send {
 
     /// Flushes the queued calls to the store. This is called about a second after a change.
     fn settle(&mut self);
+
+    /// Returns whether the store has exited.
+    fn is_gone(&self) -> bool {
+        false
+    }
+}
+
+impl FuseSession {
+    /// Sets the keeper, which holds the descriptors of unlinked files open if this process dies.
+    /// The keeper receives the files that are unlinked already.
+    pub fn set_keeper(&mut self, mut keeper: Box<dyn DescriptorKeeper>) {
+        self.files.tree.orphans().for_each(|(node, file)| keeper.keep(node, file.as_fd()));
+        self.files.keeper = keeper;
+    }
+
+    pub fn has_lost_keeper(&self) -> bool {
+        self.files.keeper.is_gone()
+    }
 }
 
 /// Keeps nothing, so open unlinked files do not survive a crash of the daemon.

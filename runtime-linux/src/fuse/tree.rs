@@ -431,6 +431,12 @@ impl InodeTree {
         Ok(handle)
     }
 
+    /// Returns the nodes that [`pin`](Self::pin) holds open.
+    pub(super) fn orphans(&self) -> impl Iterator<Item = (u64, &SharedDescriptor)> {
+        let pinned = self.nodes.iter().filter(|(number, node)| node.pinned && **number != ROOT);
+        pinned.filter_map(|(number, node)| Some((*number, node.handle.as_ref()?)))
+    }
+
     /// Undoes [`pin`](Self::pin). Call this when the node has a name again.
     pub(super) fn unpin(&mut self, number: u64) {
         if let Some(node) = self.nodes.get_mut(&number)

@@ -12,6 +12,7 @@ use std::{
 };
 
 use rustix::{
+    event::{PollFd, PollFlags, Timespec},
     io::Errno,
     net::{
         AddressFamily, Shutdown, SocketAddrUnix, SocketFlags, SocketType,
@@ -274,6 +275,12 @@ impl DescriptorKeeper for StoredDescriptors {
 
     fn release(&mut self, node: u64) {
         self.enqueue(DescriptorStoreMessageKind::Release, node, &[]);
+    }
+
+    fn is_gone(&self) -> bool {
+        let mut backlog = [PollFd::new(&self.backlog, PollFlags::empty())];
+        rustix::event::poll(&mut backlog, Some(&Timespec::default()))
+            .is_ok_and(|_| backlog[0].revents().contains(PollFlags::HUP))
     }
 
     /// Asks the store to read the backlog. Applications are blocked during this call. An

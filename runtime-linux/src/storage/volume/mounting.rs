@@ -6,8 +6,9 @@
 //! sessions.
 
 use std::{
+    io,
     num::NonZeroU16,
-    os::fd::{AsFd as _, OwnedFd},
+    os::fd::OwnedFd,
     path::{Path, PathBuf},
 };
 
@@ -15,9 +16,9 @@ use rustix::io::Errno;
 
 use super::{elsewhere, readonly, settings::VolumeSettings, watch::is_in_container};
 use crate::{
-    fuse::{self, DescriptorKeeper as _, FuseSession, MountOptions, MountedFileSystem},
+    fuse::{self, FuseSession, MountOptions, MountedFileSystem, NoKeeper},
     storage::{
-        descriptor_store::{DescriptorStoreClient, HeldSession},
+        descriptor_store::{self, DescriptorStoreClient, HeldSession, StoredDescriptors},
         volume::error::VolumeError,
     },
 };
@@ -38,6 +39,7 @@ pub(super) fn open(
     options: MountOptions,
 ) -> Result<FuseSession, VolumeError> {
     let mut session = mount_or_resume(settings, directory, options)?;
+    hold(settings, directory, &mut session);
     session.keep_change_times(&settings.state_dir.join(format!("{}.ctimes", settings.module)));
     Ok(session)
 }
@@ -53,12 +55,11 @@ fn mount_or_resume(
         request_timeout_s: is_in_container().then_some(CONTAINER_REQUEST_TIMEOUT_S),
         ..options
     };
-    let descriptor_store = connect(settings);
     if is_ours(settings, directory) {
-        if let Some(descriptor_store) = &descriptor_store
+        if let Some(descriptor_store) = connect(settings)
             && let Ok(Some(held)) = descriptor_store.fetch(directory)
         {
-            return resume(descriptor_store, directory, held, options).map_err(
+            return FuseSession::resume(directory, held.parts, held.orphans, options).map_err(
                 |error| match error {
                     Errno::INVAL => VolumeError::OldKernel(directory.to_owned()),
                     error => explain(error),
@@ -68,41 +69,27 @@ fn mount_or_resume(
         // The watchdog has aborted this mount, so it no longer serves requests.
         close(settings, directory);
     }
-    let mut session = FuseSession::mount(directory, options).map_err(explain)?;
-    if let Some(descriptor_store) = &descriptor_store {
-        let parts = session.parts().map_err(explain)?;
-        match descriptor_store.hold(directory, &parts) {
-            Ok(keeper) => session.set_keeper(Box::new(keeper)),
-            Err(error) => {
-                tracing::warn!(%error, "the descriptor store did not accept the mount: \
-                    applications will notice if the daemon crashes");
-            }
-        }
-    }
-    Ok(session)
+    FuseSession::mount(directory, options).map_err(explain)
 }
 
-fn resume(
-    descriptor_store: &DescriptorStoreClient,
-    directory: &Path,
-    held: HeldSession,
-    options: MountOptions,
-) -> Result<FuseSession, Errno> {
-    let mut kept = Vec::with_capacity(held.orphans.len());
-    for (number, file) in &held.orphans {
-        kept.push((*number, rustix::io::fcntl_dupfd_cloexec(file, 3)?));
-    }
-    let mut session = FuseSession::resume(directory, held.parts, held.orphans, options)?;
-    let parts = session.parts()?;
-    match descriptor_store.hold(directory, &parts) {
-        Ok(mut keeper) => {
-            kept.iter().for_each(|(number, file)| keeper.keep(*number, file.as_fd()));
-            session.set_keeper(Box::new(keeper));
+/// Hands the descriptors of a session to the descriptor store, after starting a new store if the
+/// last one has exited.
+pub(super) fn hold(settings: &VolumeSettings, directory: &Path, session: &mut FuseSession) {
+    let Some(socket) = &settings.descriptor_store else { return };
+    let mut hand_over = || -> io::Result<StoredDescriptors> {
+        if let Some(program) = &settings.descriptor_store_program {
+            descriptor_store::ensure(program, socket)?;
         }
-        Err(error) => tracing::warn!(%error, "the descriptor store did not accept the mount: \
-            applications will notice if the daemon crashes"),
+        DescriptorStoreClient::connect(socket)?.hold(directory, &session.parts()?)
+    };
+    match hand_over() {
+        Ok(keeper) => session.set_keeper(Box::new(keeper)),
+        Err(error) => {
+            tracing::warn!(%error, "the descriptor store did not accept the mount: \
+                applications will notice if the daemon crashes");
+            session.set_keeper(Box::new(NoKeeper));
+        }
     }
-    Ok(session)
 }
 
 /// Unmounts this daemon's mount over `directory`, if there is one. Pending requests fail. This also

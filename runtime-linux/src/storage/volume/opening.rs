@@ -108,6 +108,7 @@ impl VolumeOpener {
             peer,
             security,
             descriptor_store: Some(socket),
+            descriptor_store_program: Some(self.program.clone()),
             trust: SyncTrust::of(&self.state_dir, &module.name),
             seed: self.seed,
         };

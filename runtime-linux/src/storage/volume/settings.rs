@@ -29,6 +29,8 @@ pub struct VolumeSettings {
     /// The socket of the descriptor store, which keeps mounts alive while this daemon restarts. See
     /// [`crate::storage::descriptor_store`].
     pub descriptor_store: Option<PathBuf>,
+    /// The program that starts a new descriptor store if the store has exited.
+    pub descriptor_store_program: Option<PathBuf>,
     /// Whether a successful sync of the replicated directories proves that the data is on disk.
     pub trust: SyncTrust,
     /// The seed for stream IDs. It is chosen at random each time the daemon starts.

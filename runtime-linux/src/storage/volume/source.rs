@@ -125,6 +125,7 @@ pub(super) struct SourceDataPath {
     /// When to apply the modification times that the FUSE sessions have deferred. `None` if nothing
     /// has happened since they were last applied.
     settle_at: Option<Instant>,
+    store_checked_at: Instant,
     settings: VolumeSettings,
     /// The indices of the mounts that have disappeared.
     gone: Vec<usize>,
@@ -187,6 +188,7 @@ impl SourceDataPath {
                     peer: TargetConnection::new(settings.link()),
                     cork: StreamCork::default(),
                     settle_at: Some(clock::now() + SETTLE_PERIOD),
+                    store_checked_at: clock::now(),
                     settings: settings.clone(),
                     gone: Vec::new(),
                 }
@@ -334,6 +336,7 @@ impl SourceDataPath {
 
         active |= self.take_copied(now) | self.go_on_verifying(now);
         let late = self.handle_timeout(now);
+        self.check_descriptor_store(now);
         if self.settle_at.is_some_and(|at| at <= now) {
             self.settle_at = None;
             self.settle_times();

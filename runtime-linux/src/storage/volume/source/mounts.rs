@@ -1,16 +1,36 @@
-//! Detects when another process unmounts, aborts or remounts the mounts of a source.
+//! Detects when another process unmounts, aborts or remounts the mounts of a source, and when
+//! their descriptor store exits.
 
-use std::path::Path;
+use std::{path::Path, time::Duration};
 
-use havre_core::effect::VolumeEvent;
+use havre_core::{effect::VolumeEvent, time::Instant};
 
 use super::SourceDataPath;
 use crate::{
     fuse,
-    storage::volume::{target::duty, ways},
+    storage::volume::{mounting, target::duty, ways},
 };
 
+/// The shortest interval between two checks that the descriptor store still runs.
+const STORE_CHECK_PERIOD: Duration = Duration::from_secs(1);
+
 impl SourceDataPath {
+    /// Replaces a descriptor store that has exited, so that the next restart of the daemon is only
+    /// a pause. The probes of the data path bring this call about on an idle source too.
+    pub(super) fn check_descriptor_store(&mut self, now: Instant) {
+        if now < self.store_checked_at + STORE_CHECK_PERIOD || self.closing.is_some() {
+            return;
+        }
+        self.store_checked_at = now;
+        for (session, directory) in self.sessions.iter_mut().zip(&self.directories) {
+            // The store also lets go of a mount that the watchdog has aborted.
+            if session.has_lost_keeper() && !session.has_ended() {
+                tracing::warn!("the descriptor store has exited, and is started again");
+                mounting::hold(&self.settings, directory, session);
+            }
+        }
+    }
+
     /// Checks that each directory is still mounted and writable. After `umount --lazy`, open files
     /// are still served, but new files are created in the backing directory.
     pub(in crate::storage::volume) fn check_mounts(&mut self) {

@@ -76,6 +76,7 @@ impl TestVolume {
             peer: listen,
             security: ConnectionSecurity::Plain,
             descriptor_store: None,
+            descriptor_store_program: None,
             trust: SyncTrust::noted_in(state.path().join("unsynced")),
             seed: 1,
         };
