@@ -123,9 +123,12 @@ fn a_resync_ends_on_btrfs_although_patched_files_keep_their_old_data() {
     pair.target = TestVolume::new(disk.mount.clone(), Durable, WriteMode::Back, peer);
     let free =
         rustix::fs::statvfs(&disk.mount).map(|it| it.f_bavail * it.f_bsize).expect("statvfs");
-    let content = |salt| pattern(free as usize / 10 * 7, salt);
+    let content = |salt| pattern(free as usize / 10 * 8, salt);
     let [first, second, other] = ["first", "second", "other"].map(|name| pair.source.path(name));
-    write_synced(&first, &content(1));
+    // A file that is written at once gets large extents.
+    for path in [&first, &pair.target.path("first")] {
+        write_synced(path, &content(1));
+    }
     pair.source.boot();
     pair.serve();
     pair.admit(true);
