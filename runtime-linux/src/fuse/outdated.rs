@@ -86,8 +86,11 @@ impl ServedFiles {
             if names.peek().is_none() {
                 // Make the kernel drop a file's cached name, because only then does it learn the
                 // file's new length. Keep a directory's name, because the directory may be the
-                // working directory of a process. Dropping a name also detaches the mounts on it.
-                let stays = is_covered || self.tree.kind(node) == Ok(DIRECTORY);
+                // working directory of a process. Dropping a name also detaches the mounts on it,
+                // even later ones, so keep it too if only this function has looked the file up.
+                let stays = is_covered
+                    || self.tree.lookups(node) == 1
+                    || self.tree.kind(node) == Ok(DIRECTORY);
                 self.notices.send(Notice::OutdatedName { parent, name: name.into(), stays });
                 nodes.named.insert(node);
             }

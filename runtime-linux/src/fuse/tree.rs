@@ -431,6 +431,10 @@ impl InodeTree {
         Ok(handle)
     }
 
+    pub(super) fn lookups(&self, number: u64) -> u64 {
+        self.nodes.get(&number).map_or(0, |node| node.lookups)
+    }
+
     /// Returns the nodes that [`pin`](Self::pin) holds open.
     pub(super) fn orphans(&self) -> impl Iterator<Item = (u64, &SharedDescriptor)> {
         let pinned = self.nodes.iter().filter(|(number, node)| node.pinned && **number != ROOT);

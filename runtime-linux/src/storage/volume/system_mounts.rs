@@ -67,12 +67,12 @@ fn mounts_inside(directory: &Path) -> Vec<(PathBuf, MountEntry)> {
 }
 
 /// Returns the mount points on Havre's mount over `directory`, in all namespaces, as paths within
-/// that directory.
+/// that directory. Hidden mounts count too, because they may be about to be shown.
 pub(super) fn points_on(directory: &Path) -> BTreeSet<PathBuf> {
     let (top, namespaces) = (fuse::resolved(directory), namespaces());
     let mut own = namespaces.first().into_iter().flat_map(|it| &it.mounts);
     let ours = own.find(|it| it.point == top && fuse::is_replicated(&it.kind));
-    let mut points = BTreeSet::new();
+    let mut points = BTreeSet::from_iter(mounts_inside(directory).into_iter().map(|it| it.0));
     for MountNamespace { mounts, .. } in &namespaces {
         for parent in mounts.iter().filter(|it| ours.is_some_and(|ours| it.device == ours.device)) {
             let children = mounts.iter().filter(|it| it.parent == parent.id);

@@ -30,6 +30,20 @@ fn the_system_mounts_of_a_chroot_are_shown_and_keep_the_pair_in_sync() {
 }
 
 #[test]
+fn a_hidden_mount_on_a_file_counts_as_a_mount_point_before_it_is_shown() {
+    need::root();
+    let directory = tempdir().expect("tempdir");
+    assert!(succeeds(
+        0,
+        directory.path(),
+        "mkdir dev; touch dev/null; mount --bind /dev/null dev/null"
+    ));
+    let points = crate::storage::volume::system_mounts::points_on(directory.path());
+    assert!(succeeds(0, directory.path(), "umount dev/null"));
+    assert_eq!(Vec::from_iter(points), [std::path::Path::new("dev/null")]);
+}
+
+#[test]
 fn hidden_mounts_of_the_target_neither_block_a_takeover_nor_hide_data_nor_stay_in_the_quarantine() {
     need::root();
     let mut pair = Pair::new(BarrierAcknowledgement::Received, WriteMode::Back);
