@@ -26,7 +26,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use crate::{
     checks_record::{ChecksRecord, ChecksStatus},
-    effect::{Effect, Outcome, Record},
+    effect::{Effect, ModuleCommand, Outcome, Record},
     event::{Actor, Event, EventKind, ModuleAction},
     ids::{CheckerId, ModuleId, OpId},
     machine::{Machine, Out, earliest},
@@ -41,8 +41,8 @@ use crate::{
 use self::{
     checker::{Checker, RunningClasses, earliest_of},
     failover::{FailoverMachine, FailoverOutput, ModuleActivity},
-    repair::{Detection, RepeatedRepairs},
-    restart_limit::RestartLimit,
+    repair::{Detection, FailureOrigin, RepeatedRepairs},
+    restart_limit::{RestartLimit, RetryStage},
     settings::ChecksSettings,
 };
 
@@ -81,9 +81,9 @@ pub enum ChecksInput {
     /// The state of another module on this node: its name, whether it is Ready, and how many times
     /// it has been started.
     Neighbour(String, bool, u64),
-    /// An administrator has sent a command to the module. Such a command resets the restart limit's
-    /// count.
-    Administered,
+    Stage(RetryStage),
+    /// An administrator has sent this command to the module.
+    Administered(ModuleCommand),
     /// A detector outside Havre has requested this action (option `-i`). The string is the
     /// detector's name.
     Detected(RuleAction, String),
@@ -207,6 +207,11 @@ impl Checks {
     pub fn numbered_after(mut self, last: u64) -> Self {
         self.ops = last;
         self
+    }
+
+    /// Returns whether the module is stopped, and will be started automatically.
+    pub fn awaits_retry(&self) -> bool {
+        self.restart_limit.deadline().is_some()
     }
 
     /// Returns whether all writes of the record have finished.
@@ -392,6 +397,10 @@ impl Checks {
                         rule: Some(verdict.rule.clone()),
                         resources: verdict.resources.clone(),
                         services: None,
+                        origin: match verdict.action {
+                            RuleAction::Wait => FailureOrigin::Outside,
+                            _ => FailureOrigin::Application,
+                        },
                     };
                     self.detected(now, detection, out);
                 }
@@ -438,14 +447,12 @@ impl Machine for Checks {
             ChecksInput::Neighbour(name, ready, starts) => {
                 self.neighbour(now, &name, ready, starts, out)
             }
-            ChecksInput::Administered => {
-                if self.restart_limit.reset() {
-                    self.persist(now, None, out);
-                }
-            }
+            ChecksInput::Stage(stage) => self.stage_changed(now, stage, out),
+            ChecksInput::Administered(command) => self.administered(now, command, out),
             ChecksInput::Detected(action, detector) => {
                 let (rule, resources, services) = (None, Vec::new(), None);
-                let found = Detection { action, detector, rule, resources, services };
+                let origin = FailureOrigin::Application;
+                let found = Detection { action, detector, rule, resources, services, origin };
                 self.detected(now, found, out);
             }
             ChecksInput::StartFailed(script) => self.start_failed(now, script, out),

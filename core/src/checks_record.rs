@@ -16,11 +16,11 @@ pub struct ChecksRecord {
     /// How long that window had been open when this record was written. Time during which the
     /// machine was off does not count.
     pub age: Duration,
-    /// How many times the module was started automatically after the restart limit (`maxloop`) had
+    /// How many times the module was started automatically after the checks had
     /// stopped it. Each automatic start doubles the delay before the next one. The number returns
     /// to 0 after a command from an administrator, or after a window without failures.
     pub retries: u32,
-    /// Whether the restart limit has stopped the module and the module has not been started since.
+    /// Whether the checks have stopped the module, and the module has had no role since.
     pub stopped: bool,
     pub switches: SwitchPositions,
     /// The classes (groups of checkers) that were switched on with `errd enable` or off with `errd
@@ -88,7 +88,7 @@ pub struct LoopStatus {
     /// The end of the current window. It is unset if no window is open or the restart limit is
     /// disabled.
     pub until: Option<Instant>,
-    /// When the module will be started automatically, if the restart limit has stopped it.
+    /// When the module will be started automatically, if Havre has stopped it.
     pub retry_at: Option<Instant>,
 }
 

@@ -18,7 +18,7 @@ pub mod watch;
 
 use crate::{
     config::{cluster::ClusterConfig, module::ServiceMode},
-    effect::{Effect, ModuleCommand, Outcome, SavedModule, VolumeEvent},
+    effect::{Answer, Effect, ModuleCommand, Outcome, SavedModule, VolumeEvent},
     filter::{FilterEvent, FilterTable},
     ids::{Incarnation, LinkId, ModuleId, NodeId, OpId, RequestId},
     machine::{Machine, Out, earliest},
@@ -320,10 +320,13 @@ impl Machine for Module {
         match &input {
             ModuleInput::Watch(_) => {}
             ModuleInput::Completed(op, _) if ModuleChecks::owns(*op) => {}
-            // An administrator's command resets the restart limit. `Shutdown` does not, because it
-            // only means that the daemon is exiting.
-            ModuleInput::Commanded(_, ModuleCommand::Shutdown) => {}
-            ModuleInput::Commanded(..) => watch.administered(now, kind, out),
+            &ModuleInput::Commanded(request, command) => {
+                let is_done = watch.only_cancels_retry(command);
+                watch.administered(now, command, kind, out);
+                if is_done {
+                    return out.push(Effect::Answer { request, answer: Answer::Accepted });
+                }
+            }
             ModuleInput::Heard {
                 heard: HeartbeatOutcome::Fresh { latest: true, .. },
                 summary: Some(summary),

@@ -148,8 +148,11 @@ pub struct RestoreSequence {
     resync_progress: Option<(u64, Instant)>,
 }
 
+/// Returns whether the module is stopped, and will not be started automatically.
 fn is_stopped(status: &ModuleStatus) -> bool {
-    status.state == State::Stop && status.phase != Phase::Transient
+    status.state == State::Stop
+        && status.phase != Phase::Transient
+        && status.checks.restart_limit.retry_at.is_none()
 }
 
 fn is_in_sync(status: &ModuleStatus) -> bool {

@@ -28,6 +28,7 @@ pub mod farm;
 mod liveness;
 mod reinstall;
 mod sick;
+mod unattended;
 
 /// The length of a [`ten_minutes`] run, in microseconds.
 const TEN_MINUTES_US: u64 = 600_000_000;
@@ -136,6 +137,9 @@ pub enum ClusterKind {
     /// Mirror pairs with failing, hanging or very slow disks, starts that fail on one node, and
     /// nodes that are restored from snapshots.
     Sick,
+    /// Mirror pairs with the shipped settings and no administrator, whose application fails again
+    /// and again.
+    Unattended,
 }
 
 /// The options for generating a plan from a seed.
@@ -154,6 +158,7 @@ impl PlanRecipe {
             ClusterKind::Farm => farm::plan(seed),
             ClusterKind::Exhaustive => exhaustive::plan(seed),
             ClusterKind::Sick => sick::plan(seed),
+            ClusterKind::Unattended => unattended::plan(seed),
         }
     }
 
@@ -165,6 +170,7 @@ impl PlanRecipe {
             (ClusterKind::Farm, _) => " --kind farm",
             (ClusterKind::Exhaustive, _) => " --kind exhaustive",
             (ClusterKind::Sick, _) => " --kind sick",
+            (ClusterKind::Unattended, _) => " --kind unattended",
         }
     }
 }

@@ -130,6 +130,7 @@ struct RawModule {
     timeout: SpannedText,
     pulse: SpannedText,
     product_limits: Option<bool>,
+    unattended: Option<bool>,
     failover: Option<bool>,
     default_primary: SpannedText,
     scripts: SpannedPair,
@@ -481,6 +482,7 @@ impl RawModule {
         let count = number_in(1..=FurtherModule::NUMBER_MAX.into(), &self.count)?;
         setup.modules = count.map_or(1, |count| count as u8);
         setup.product_limits = self.product_limits.unwrap_or(false);
+        setup.unattended = self.unattended.unwrap_or(false);
         setup.failover = self.failover.unwrap_or(true);
         if let Some(preferred) = &self.default_primary {
             setup.preferred = match preferred.get_ref().as_str() {

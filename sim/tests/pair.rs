@@ -19,11 +19,27 @@ use havre_core::{
 };
 use havre_sim::{
     direct::MODULE,
+    expect::Property,
     fact::Fact,
+    faults::{ClusterKind, PlanRecipe},
+    fuzz,
     plan::{ClusterSetup, Policy, PreferredHost},
+    run::{Engine, RunOptions},
 };
 
 use crate::cluster::{A, B, POLICIES, TestCluster, durable, mirror, under_every_policy};
+
+#[test]
+fn random_troubles_need_no_administrator_unless_havre_may_give_up() {
+    let recipe = PlanRecipe { subject: ClusterKind::Unattended, ..PlanRecipe::default() };
+    let violated = |seed, retries: bool| {
+        let mut plan = recipe.plan(seed);
+        plan.setup.restart_limit.retry.take_if(|_| !retries);
+        fuzz::perform(Engine::Direct, &plan, seed, RunOptions::default()).violated()
+    };
+    assert!((1..=20).any(|seed| violated(seed, false).contains(&Property::WaitsEnd)));
+    (1..=20).for_each(|seed| assert_eq!(violated(seed, true), [], "seed {seed}"));
+}
 
 #[test]
 fn a_first_start_waits_for_prim() {

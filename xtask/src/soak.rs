@@ -12,9 +12,10 @@ const MARK: &str = "#[ignore = \"soak: ";
 /// How long each of [`CAMPAIGNS`] runs, unless the command line gives another budget.
 const BUDGET: &str = "10min";
 /// The options of `havre-sim fuzz` for each campaign.
-const CAMPAIGNS: [&str; 5] = [
+const CAMPAIGNS: [&str; 6] = [
     "--kind mirror",
     "--kind sick",
+    "--kind unattended",
     "--kind mirror --liveness",
     "--kind farm",
     "--kind mirror --engine turmoil",

@@ -230,7 +230,10 @@ fn finding(l: Language, cluster_status: &ClusterStatus, verdict: &Verdict) -> (S
         Cause::Diverged => (w::diverged(l), w::choose(l)),
         Cause::AllStopped => (w::all_stopped(l), w::start_all(l)),
         Cause::Stopped { node } => (w::stopped(l, node), w::start_on(l, node)),
-        Cause::GaveUp { node, reason } => (w::gave_up(l, node, reason), w::read_log(l, node)),
+        Cause::GaveUp { node, reason, retries } => {
+            let remedy = if *retries { w::havre_retries } else { w::read_log };
+            (w::gave_up(l, node, reason), remedy(l, node))
+        }
         // The other node is already running the application, so do not advise starting it.
         Cause::Waits { node, reason: WaitReason::PeerNotReady } if !verdict.serving.is_empty() => {
             wait(l, cluster_status, node, &WaitReason::Transition)

@@ -1,13 +1,17 @@
 //! Handles all inputs of the checks except probe results. These inputs are events from the module
 //! or the peer node, and commands from administrators or scripts.
 
-use super::{Checks, ChecksOutput, repair::Detection};
+use super::{
+    Checks, ChecksOutput,
+    repair::{Detection, FailureOrigin},
+    restart_limit::RetryStage,
+};
 use crate::{
     checks::{ResourceCause, checker::RunningClasses, failover::ModuleActivity},
     checks_record::{IdleChecker, MaintenanceSwitch},
     config::module::{CheckerClass, StartFailure},
-    effect::{Answer, Effect, RestartLimitCommand},
-    event::EventKind,
+    effect::{Answer, Effect, ModuleCommand, RestartLimitCommand},
+    event::{Actor, EventKind},
     ids::RequestId,
     machine::Out,
     probe::{Finding, Probe},
@@ -50,9 +54,6 @@ impl Checks {
         running: bool,
         out: &mut Out<ChecksOutput>,
     ) {
-        if self.posture == ModuleActivity::Off && classes.pre && self.restart_limit.started() {
-            self.persist(now, None, out);
-        }
         self.posture = match (classes.pre, running) {
             (false, _) => ModuleActivity::Off,
             (true, false) => ModuleActivity::Waiting,
@@ -69,6 +70,42 @@ impl Checks {
         }
         self.classes = classes;
         self.switch_checkers(now, out);
+    }
+
+    pub(super) fn stage_changed(
+        &mut self,
+        now: Instant,
+        stage: RetryStage,
+        out: &mut Out<ChecksOutput>,
+    ) {
+        self.restart_limit.enter(now, stage);
+        if stage == RetryStage::HasRole && !self.is_calling() && self.restart_limit.cancel_retry() {
+            self.persist(now, None, out);
+        }
+    }
+
+    /// Resets the restart limit. Only a stop cancels the automatic start, because any other command
+    /// may be refused.
+    pub(super) fn administered(
+        &mut self,
+        now: Instant,
+        command: ModuleCommand,
+        out: &mut Out<ChecksOutput>,
+    ) {
+        let is_changed = match command {
+            // The daemon is exiting, so nobody has dealt with the failures.
+            ModuleCommand::Shutdown => return self.restart_limit.suspend_retry(),
+            ModuleCommand::Stop | ModuleCommand::ForceStop => {
+                self.writes.iter_mut().for_each(|(_, call)| {
+                    call.take_if(|call| call.by == Actor::Retry);
+                });
+                self.restart_limit.reset() | self.restart_limit.cancel_retry()
+            }
+            _ => self.restart_limit.reset(),
+        };
+        if is_changed {
+            self.persist(now, None, out);
+        }
     }
 
     /// Starts and stops checkers to match the running classes and the maintenance switches.
@@ -174,6 +211,7 @@ impl Checks {
             rule: None,
             resources: vec![format!("{script} failed")],
             services: None,
+            origin: FailureOrigin::Application,
         };
         self.detected(now, found, out);
     }

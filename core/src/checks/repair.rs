@@ -1,7 +1,7 @@
 //! Repairs the failures that checkers and rules detect.
 //!
-//! The restart limit counts each detected failure. The module is asked to act only after the new
-//! count has been saved on disk.
+//! The restart limit counts each failure of the application. The module is asked to act only after
+//! the new count has been saved on disk.
 //!
 //! A `<proc>` element may name a repair program. In that case the program runs first, and the
 //! module is asked to act only if the program fails.
@@ -59,6 +59,14 @@ impl RefusedRepairs {
     }
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum FailureOrigin {
+    Application,
+    /// A network, a host or another module. Giving the application up would not repair such a
+    /// failure, so the restart limit does not count it.
+    Outside,
+}
+
 /// A detected failure, with the action that should repair it.
 pub(super) struct Detection {
     pub(super) action: RuleAction,
@@ -66,26 +74,33 @@ pub(super) struct Detection {
     pub(super) rule: Option<String>,
     pub(super) resources: Vec<String>,
     pub(super) services: Option<String>,
+    pub(super) origin: FailureOrigin,
 }
 
 impl Checks {
+    /// Returns whether a request to the module is waiting for a write of the record.
+    pub(super) fn is_calling(&self) -> bool {
+        self.writes.iter().any(|(_, call)| call.is_some())
+    }
+
     /// Counts a detected failure and then asks the module for the repair action. If the count
     /// exceeds `maxloop`, asks for a stop instead.
     ///
     /// The failure is ignored if the count of an earlier failure is still being saved, because a
     /// repair is then about to be requested anyway.
     pub(super) fn detected(&mut self, now: Instant, found: Detection, out: &mut Out<ChecksOutput>) {
-        let under_way = self.writes.iter().any(|(_, call)| call.is_some());
-        if under_way || self.refused.has(found.action) {
+        if self.is_calling() || self.refused.has(found.action) {
             return;
         }
-        let verdict = self.restart_limit.detected(now);
+        let counts = found.origin == FailureOrigin::Application && self.restart_limit.counts();
+        let verdict =
+            if counts { self.restart_limit.detected(now) } else { RestartLimitOutcome::Go };
         let status = self.restart_limit.status(now);
         let cause = Box::new(Cause {
             detector: found.detector,
             rule: found.rule.clone(),
             resources: found.resources.clone(),
-            count: status.count,
+            count: if counts { status.count } else { 0 },
             max: status.max,
         });
         let wait = (found.action == RuleAction::Wait).then(|| WaitReason::Rule {
@@ -106,7 +121,8 @@ impl Checks {
                 wait: None,
             },
         };
-        if self.restart_limit.counts() {
+        let retries = call.verb == ModuleAction::Stop && self.restart_limit.give_up(now);
+        if counts || retries {
             self.persist(now, Some(call), out);
         } else {
             self.make(call, out);
@@ -174,6 +190,7 @@ impl Checks {
             rule: None,
             resources: vec![format!("the handler of {resource} {how}")],
             services: None,
+            origin: FailureOrigin::Application,
         };
         self.detected(now, detection, out);
     }
@@ -215,7 +232,11 @@ impl Checks {
         if let Some(action) = action.filter(|_| self.posture == ModuleActivity::Running) {
             let resources = vec![format!("{}: {detail}", settings.resource)];
             let detector = detector.to_owned();
-            let found = Detection { action, detector, rule: None, resources, services };
+            let origin = match settings.direct {
+                Some(DirectAction::OnRestart) => FailureOrigin::Outside,
+                _ => FailureOrigin::Application,
+            };
+            let found = Detection { action, detector, rule: None, resources, services, origin };
             self.detected(now, found, out);
         }
     }

@@ -10,9 +10,10 @@
 //! The count is made durable before a repair begins, so a power cut during a repair does not reset
 //! it. Time during which the power is off does not count towards the window.
 //!
-//! With `maxloop_retry`, a stopped module is started automatically after a back-off delay that
-//! doubles each time. If the module then runs for a whole window without a failure, the delay
-//! returns to its initial value.
+//! With `maxloop_retry`, every stop that the checks have decided is followed by an automatic start,
+//! after a back-off delay that doubles each time. If the module then runs for a whole window
+//! without a failure, the delay returns to its initial value. The start stays due until the module
+//! has a role again, so that no power cut or failback in between can cancel it.
 
 use std::time::Duration;
 
@@ -22,8 +23,24 @@ use crate::{
     time::Instant,
 };
 
-/// The maximum delay before an automatic start.
-const RETRY_PAUSE_MAX: Duration = Duration::from_hours(24);
+/// The delay before an automatic start doubles up to this value.
+const RETRY_PAUSE_MAX: Duration = Duration::from_mins(10);
+/// A node that has given up rejoins early, as secondary, if its peer has served for this long. An
+/// application that fails sooner on both nodes gets the whole delay.
+const REJOIN_DELAY: Duration = Duration::from_secs(30);
+
+/// The state of the module, as far as its automatic start depends on it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, serde::Serialize, serde::Deserialize)]
+pub enum RetryStage {
+    /// The module is starting, waiting, failing back or about to stop.
+    #[default]
+    Changing,
+    /// The module runs the application or replicates it.
+    HasRole,
+    Stopped,
+    /// The module is stopped, and its peer has taken the application over.
+    Replaced,
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct LoopSettings {
@@ -56,25 +73,25 @@ pub struct RestartLimit {
     retries: u32,
     stopped: bool,
     retry_at: Option<Instant>,
+    stage: RetryStage,
+    stage_since: Instant,
 }
 
 impl RestartLimit {
-    /// Restores the state from the record saved on disk. If the restart limit had stopped the
-    /// module, the delay before the automatic start begins again at `now`.
+    /// Restores the state from the record saved on disk. If an automatic start is due, it comes
+    /// after the initial delay, because a reboot may have removed the cause.
     pub fn new(settings: LoopSettings, record: &ChecksRecord, now: Instant) -> Self {
-        let mut restart_limit = Self {
+        Self {
             settings,
             count: record.count,
             age: record.age,
             since: now,
             retries: record.retries,
             stopped: record.stopped,
-            retry_at: None,
-        };
-        if restart_limit.stopped {
-            restart_limit.retry_at = restart_limit.pause().map(|pause| now + pause);
+            retry_at: settings.retry.filter(|_| record.stopped).map(|pause| now + pause),
+            stage: RetryStage::Changing,
+            stage_since: now,
         }
-        restart_limit
     }
 
     /// Returns whether the restart limit is enabled.
@@ -119,7 +136,15 @@ impl RestartLimit {
     fn pause(&self) -> Option<Duration> {
         let first = self.settings.retry?;
         let factor = 1u32.checked_shl(self.retries.min(20)).unwrap_or(u32::MAX);
-        Some(first.saturating_mul(factor).min(RETRY_PAUSE_MAX))
+        Some(first.saturating_mul(factor).min(RETRY_PAUSE_MAX.max(first)))
+    }
+
+    /// Schedules an automatic start, because the checks are about to stop the module. Returns
+    /// whether the configuration asks for that start.
+    pub fn give_up(&mut self, now: Instant) -> bool {
+        self.retry_at = self.pause().map(|pause| now + pause);
+        self.stopped |= self.retry_at.is_some();
+        self.retry_at.is_some()
     }
 
     /// Counts a failure that a script repairs itself (`incloop`). This never stops the module.
@@ -129,34 +154,52 @@ impl RestartLimit {
         (self.stopped, self.retry_at) = (stopped, retry_at);
     }
 
-    /// Resets the count after a command from an administrator. Returns whether anything changed.
+    /// Resets the count after a command from an administrator. An automatic start stays due.
+    /// Returns whether anything changed.
     pub fn reset(&mut self) -> bool {
-        let changed = self.count > 0 || self.stopped || self.retries > 0;
-        (self.count, self.retries, self.stopped, self.retry_at) = (0, 0, false, None);
-        changed
+        let before = (self.count, self.retries, self.stopped);
+        (self.count, self.retries) = (0, 0);
+        self.stopped &= self.settings.retry.is_some();
+        before != (self.count, self.retries, self.stopped)
     }
 
-    /// Cancels the automatic start, because the module has left STOP for whatever reason. Returns
-    /// whether `maxloop` had stopped the module.
-    pub fn started(&mut self) -> bool {
+    /// Cancels the automatic start. Returns whether the checks had stopped the module.
+    pub fn cancel_retry(&mut self) -> bool {
         self.retry_at = None;
         std::mem::take(&mut self.stopped)
+    }
+
+    /// Leaves the automatic start to the next run of the daemon.
+    pub fn suspend_retry(&mut self) {
+        self.retry_at = None;
+    }
+
+    pub fn enter(&mut self, now: Instant, stage: RetryStage) {
+        (self.stage, self.stage_since) = (stage, now);
     }
 
     /// Returns whether an automatic start is due. If so, the count is reset and the next delay is
     /// doubled.
     pub fn retry(&mut self, now: Instant) -> bool {
-        let due = self.retry_at.is_some_and(|at| now >= at);
+        let due = self.deadline().is_some_and(|at| now >= at);
         if due {
-            (self.count, self.stopped, self.retry_at) = (0, false, None);
-            self.retries = self.retries.saturating_add(1);
+            (self.count, self.retries) = (0, self.retries.saturating_add(1));
+            self.stage_since = now;
             self.begin_window(now);
+            self.give_up(now);
         }
         due
     }
 
+    /// Returns the time of the automatic start, if the module is stopped.
     pub fn deadline(&self) -> Option<Instant> {
-        self.retry_at
+        match self.stage {
+            RetryStage::Changing | RetryStage::HasRole => None,
+            RetryStage::Stopped => self.retry_at.map(|at| at.max(self.stage_since)),
+            RetryStage::Replaced => {
+                self.retry_at.map(|at| at.clamp(self.stage_since, self.stage_since + REJOIN_DELAY))
+            }
+        }
     }
 
     /// Copies the state of the restart limit into the record.
@@ -176,7 +219,7 @@ impl RestartLimit {
             max: self.settings.max,
             reached: self.counts() && count > self.settings.max,
             until: open.then(|| now + (self.settings.interval - self.age(now))),
-            retry_at: self.retry_at,
+            retry_at: self.deadline(),
         }
     }
 }
@@ -196,7 +239,13 @@ mod tests {
     }
 
     fn fresh(retry: Option<Duration>) -> RestartLimit {
-        RestartLimit::new(settings(retry), &ChecksRecord::default(), Instant::ZERO)
+        restored(retry, &ChecksRecord::default(), Instant::ZERO)
+    }
+
+    fn restored(retry: Option<Duration>, record: &ChecksRecord, now: Instant) -> RestartLimit {
+        let mut restart_limit = RestartLimit::new(settings(retry), record, now);
+        restart_limit.enter(now, RetryStage::Stopped);
+        restart_limit
     }
 
     #[test]
@@ -254,10 +303,10 @@ mod tests {
 
     #[test]
     fn retries_wait_longer_each_time_and_survive_a_restart() {
-        let pause = Duration::from_mins(5);
+        let pause = Duration::from_mins(2);
         let mut restart_limit = fresh(Some(pause));
         let mut now = Instant::ZERO;
-        for expected in [5, 10, 20, 40] {
+        for expected in [2, 4, 8, 10, 10] {
             while restart_limit.detected(now) == RestartLimitOutcome::Go {
                 now += Duration::from_secs(1);
             }
@@ -266,8 +315,8 @@ mod tests {
             assert!(!restart_limit.retry(due.before(Duration::from_nanos(1))));
             let mut record = ChecksRecord::default();
             restart_limit.save(now, &mut record);
-            let again = RestartLimit::new(settings(Some(pause)), &record, at(1));
-            assert_eq!(again.deadline(), Some(at(1 + expected)), "counted from the restart");
+            let again = restored(Some(pause), &record, at(1));
+            assert_eq!(again.deadline(), Some(at(1) + pause), "a reboot may have helped");
             now = due;
             assert!(restart_limit.retry(now));
         }
@@ -286,12 +335,13 @@ mod tests {
         let mut restart_limit = fresh(pause);
         assert_eq!(exhausted(&mut restart_limit, at(0)), Some(at(5)));
         assert!(restart_limit.retry(at(5)));
+        assert!(restart_limit.cancel_retry(), "the module has a role again");
         let mut record = ChecksRecord::default();
         restart_limit.save(at(65), &mut record);
         assert_eq!(record.age, HOUR);
-        let mut early = RestartLimit::new(settings(pause), &record, at(0));
+        let mut early = restored(pause, &record, at(0));
         assert_eq!(exhausted(&mut early, at(60 * 22)), Some(at(60 * 22 + 10)));
-        let mut late = RestartLimit::new(settings(pause), &record, at(0));
+        let mut late = restored(pause, &record, at(0));
         assert_eq!(exhausted(&mut late, at(60 * 23)), Some(at(60 * 23 + 5)));
     }
 
@@ -301,9 +351,9 @@ mod tests {
         exhausted(&mut restart_limit, at(0));
         let mut record = ChecksRecord::default();
         restart_limit.save(at(0), &mut record);
-        let mut restart_limit = RestartLimit::new(settings(Some(HOUR)), &record, at(0));
-        assert!(restart_limit.started());
-        assert!(!restart_limit.started(), "only the first call reports the stop");
+        let mut restart_limit = restored(Some(HOUR), &record, at(0));
+        assert!(restart_limit.cancel_retry());
+        assert!(!restart_limit.cancel_retry(), "only the first call reports the stop");
         assert_eq!(restart_limit.deadline(), None);
         assert_eq!(
             restart_limit.clone().detected(at(1)),
@@ -311,6 +361,21 @@ mod tests {
             "the count is kept"
         );
         assert_eq!(restart_limit.detected(at(60 * 24)), RestartLimitOutcome::Go);
+    }
+
+    #[test]
+    fn a_start_stays_due_through_a_failback_and_a_command_and_comes_early_beside_a_primary() {
+        let mut restart_limit = fresh(Some(Duration::from_mins(5)));
+        assert!(restart_limit.give_up(at(0)));
+        restart_limit.enter(at(1), RetryStage::Changing);
+        restart_limit.reset();
+        assert!(!restart_limit.retry(at(6)));
+        restart_limit.enter(at(7), RetryStage::Stopped);
+        assert!(restart_limit.retry(at(7)));
+        assert_eq!(restart_limit.deadline(), Some(at(17)), "the start may not take effect");
+        restart_limit.enter(at(8), RetryStage::Replaced);
+        assert_eq!(restart_limit.deadline(), Some(at(8) + REJOIN_DELAY));
+        assert!(!fresh(None).give_up(at(0)));
     }
 
     #[test]

@@ -161,7 +161,7 @@ fn the_fourth_detection_stops_the_module_and_an_administrator_resets_the_count()
         [ModuleAction::Restart, ModuleAction::Restart, ModuleAction::Restart, ModuleAction::Stop]
     );
     assert!(checks.status(at(60)).restart_limit.reached);
-    feed(&mut checks, 61, ChecksInput::Administered);
+    feed(&mut checks, 61, ChecksInput::Administered(ModuleCommand::Start));
     assert_eq!(checks.status(at(61)).restart_limit.count, 0);
 }
 
@@ -169,7 +169,7 @@ fn the_fourth_detection_stops_the_module_and_an_administrator_resets_the_count()
 fn a_start_at_boot_clears_the_record_of_a_stop_by_maxloop() {
     let record = ChecksRecord { count: 4, stopped: true, ..ChecksRecord::default() };
     let mut checks = Checks::new(M, settings(ProcessAction::Restart, false), record, at(0));
-    assert!(write_of(&feed(&mut checks, 1, waiting())).is_some());
+    assert!(write_of(&feed(&mut checks, 1, ChecksInput::Stage(RetryStage::HasRole))).is_some());
     assert_eq!((checks.record().count, checks.record().stopped), (4, false));
 }
 
@@ -526,7 +526,9 @@ fn any_input() -> impl Strategy<Value = ChecksInput> {
         1 => (op, Just(Outcome::Failed("full".into()))).prop_map(completed),
         1 => any::<bool>().prop_map(ChecksInput::PeerHeard),
         1 => proptest::collection::vec(state, 0..3).prop_map(ChecksInput::PeerResources),
-        1 => Just(ChecksInput::Administered),
+        1 => proptest::sample::select(&ModuleCommand::ALL[..]).prop_map(ChecksInput::Administered),
+        2 => proptest::sample::select(&[RetryStage::HasRole, RetryStage::Stopped][..])
+            .prop_map(ChecksInput::Stage),
         1 => Just(ChecksInput::Detected(RuleAction::Restart, "detector".into())),
         1 => Just(ChecksInput::StartFailed("start_prim")),
         1 => any::<bool>().prop_map(|on| {
@@ -569,14 +571,16 @@ proptest! {
         let mut out = Out::new();
         for (pause, input) in steps {
             now += Duration::from_millis(pause);
-            if matches!(input, ChecksInput::Administered) {
+            if matches!(input, ChecksInput::Administered(_)) {
                 repairs = 0;
             }
             checks.handle_timeout(now, &mut out);
             checks.handle(now, input, &mut out);
             for action in out.drain() {
-                if let ChecksOutput::Call(ModuleCall { by: Actor::Detected(_), .. }) = action {
-                    repairs += 1;
+                if let ChecksOutput::Call(ModuleCall { by, verb, .. }) = action
+                    && matches!(by, Actor::Detected(_))
+                {
+                    repairs += u32::from(verb != ModuleAction::Wait);
                 }
             }
             prop_assert!(repairs <= 3 + 1, "{} repairs", repairs);

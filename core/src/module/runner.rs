@@ -93,6 +93,14 @@ impl<P: Clone> ProcedureRunner<P> {
         )
     }
 
+    /// Returns whether the checks have requested a stop that has not begun yet.
+    pub(super) fn is_giving_up(&self) -> bool {
+        match &self.pending {
+            Some(DeferredRequest::Call(call)) => call.verb == ModuleAction::Stop,
+            _ => self.stop_waits(),
+        }
+    }
+
     pub fn new(record_writer: RecordWriter<P>, ops: CommandNumbers, now: Instant) -> Self {
         Self {
             noted: record_writer.durable().application,

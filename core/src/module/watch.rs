@@ -8,7 +8,7 @@ use super::{ModuleSetup, ModuleStart};
 use crate::{
     checks::{
         self, Checks, ChecksCommand, ModuleCall, RefusedRepairs, checker::RunningClasses,
-        settings::ChecksSettings,
+        restart_limit::RetryStage, settings::ChecksSettings,
     },
     effect::{Answer, Effect, ModuleCommand, Outcome},
     ids::{CheckerId, OpId, RequestId},
@@ -33,6 +33,7 @@ pub struct ModuleFacts {
     pub classes: RunningClasses,
     /// Whether the module has a role, which is true in every state except STOP and WAIT.
     pub running: bool,
+    pub stage: RetryStage,
     /// The repairs that the module would refuse now.
     pub refused: RefusedRepairs,
     /// Whether a disk is not responding. If so, the application cannot respond to its checkers
@@ -165,6 +166,16 @@ impl ModuleChecks {
     pub fn complete(&self, now: Instant, status: &mut ModuleStatus) {
         status.starts = self.starts;
         status.checks = self.checks.status(now);
+        for it in status.commands.iter_mut().filter(|it| self.only_cancels_retry(it.command)) {
+            it.refusal = None;
+        }
+    }
+
+    /// Returns whether the command stops a module that is stopped already, but would otherwise be
+    /// started automatically.
+    pub fn only_cancels_retry(&self, command: ModuleCommand) -> bool {
+        use ModuleCommand::{ForceStop, Shutdown, Stop};
+        matches!(command, Stop | ForceStop | Shutdown) && self.checks.awaits_retry()
     }
 
     /// Returns whether the command `op` was issued by the checks.
@@ -238,10 +249,11 @@ impl ModuleChecks {
     pub fn administered(
         &mut self,
         now: Instant,
+        command: ModuleCommand,
         kind: &mut impl CheckedModule,
         out: &mut Out<Effect>,
     ) {
-        self.feed_checks(now, checks::ChecksInput::Administered, kind, out);
+        self.feed_checks(now, checks::ChecksInput::Administered(command), kind, out);
     }
 
     pub fn handle_timeout(
@@ -287,6 +299,9 @@ impl ModuleChecks {
         let state = |up: bool| if up { ResourceState::Up } else { ResourceState::Down };
         if before.refused != after.refused {
             changes.push(checks::ChecksInput::Refused(after.refused));
+        }
+        if before.stage != after.stage {
+            changes.push(checks::ChecksInput::Stage(after.stage));
         }
         if before.disk_stalls != after.disk_stalls {
             changes.push(checks::ChecksInput::DiskStalls(after.disk_stalls));

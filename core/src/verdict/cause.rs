@@ -44,6 +44,9 @@ pub enum VerdictCause {
     GaveUp {
         node: String,
         reason: String,
+        /// Whether Havre will start the module again.
+        #[serde(default)]
+        retries: bool,
     },
     Waits {
         node: String,

@@ -184,7 +184,10 @@ impl<'a> Member<'a> {
             (None, _) if self.alive => VerdictCause::NotConfigured { node },
             (None, _) => VerdictCause::Silent { node },
             (Some((State::Stop, _)), _) => match self.status().and_then(involuntary_stop) {
-                Some(reason) => VerdictCause::GaveUp { node, reason },
+                Some(reason) => {
+                    let retries = self.status().is_some_and(awaits_retry);
+                    VerdictCause::GaveUp { node, reason, retries }
+                }
                 None => VerdictCause::Stopped { node },
             },
             (_, Some(reason)) if *reason != WaitReason::Transition => {
@@ -196,12 +199,17 @@ impl<'a> Member<'a> {
     }
 }
 
+fn awaits_retry(status: &ModuleStatus) -> bool {
+    status.checks.restart_limit.retry_at.is_some()
+}
+
 /// Returns the reason why the module stopped, or `None` if an administrator stopped it.
 fn involuntary_stop(status: &ModuleStatus) -> Option<String> {
     use ReasonCode::{CouldNotStart, Other, StoppedAutomatically, Waits};
     let failed =
         matches!(status.reason_code(), CouldNotStart | Other | StoppedAutomatically | Waits);
-    (failed || status.checks.restart_limit.reached).then(|| status.reason.to_string())
+    (failed || status.checks.restart_limit.reached || awaits_retry(status))
+        .then(|| status.reason.to_string())
 }
 
 /// Returns the reason why none of these nodes is serving.

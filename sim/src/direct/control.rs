@@ -464,6 +464,9 @@ impl DirectEngine<'_> {
     /// starts the modules.
     fn calm(&mut self) {
         self.end_faults();
+        if self.plan.setup.unattended {
+            return;
+        }
         // Give the machines time to boot, and then restart each module that an administrator
         // stopped.
         for host in self.plan.setup.nodes() {

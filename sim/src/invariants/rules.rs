@@ -106,6 +106,8 @@ impl Invariant for RulesKept {
                     self.failing.entry(key).or_insert(cx.now);
                 }
             }
+            // A simulated machine boots with all its subjects working.
+            Fact::PoweredOff(host, _) => self.failing.retain(|(at, _), _| at != host),
             Fact::AppRuns(host) if host.index() < 2 => self.judge_start(*host, cx),
             Fact::Event(host, event) => {
                 if let EventKind::ActionCalled {

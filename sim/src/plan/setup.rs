@@ -60,6 +60,8 @@ pub struct ClusterSetup {
     pub pulse: Duration,
     /// Whether `<rfs>` and `<user>` use Havre's default timeouts instead of shortened timeouts.
     pub product_limits: bool,
+    /// Whether no administrator starts stopped modules or chooses a copy after the faults.
+    pub unattended: bool,
     /// Whether the secondary takes over automatically.
     pub failover: bool,
     /// The preferred primary (`defaultprim`).
@@ -233,6 +235,7 @@ impl Default for ClusterSetup {
             timeout: Duration::from_secs(1),
             pulse: Duration::from_millis(250),
             product_limits: false,
+            unattended: false,
             failover: true,
             preferred: PreferredHost::Alone,
             nets: 1,

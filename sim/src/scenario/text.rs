@@ -315,10 +315,11 @@ fn module(setup: &ClusterSetup) -> String {
     format!(
         "\n[module]\npolicy = \"{policy}\"\ncontract = \"{contract}\"\ntimeout = {timeout}\n\
          pulse = {pulse}\nfailover = {}\ndefault_primary = \"{preferred}\"\n\
-         scripts = {scripts}\n{}{}{}",
+         scripts = {scripts}\n{}{}{}{}",
         setup.failover,
         if setup.modules > 1 { format!("count = {}\n", setup.modules) } else { String::new() },
         if setup.product_limits { "product_limits = true\n" } else { "" },
+        if setup.unattended { "unattended = true\n" } else { "" },
         super::checks::text(setup)
     )
 }

@@ -127,6 +127,12 @@ words! {
     start_failed(script, node)
         "The script {script} failed on {node}." "Le script {script} a échoué sur {node}."
         "Das Skript {script} ist auf {node} fehlgeschlagen." "El script {script} falló en {node}.";
+    havre_retries(node)
+        "Havre will start it there again. Check the log of {node} and fix the cause."
+        "Havre l’y redémarrera. Consultez le journal de {node} et corrigez la cause."
+        "Havre startet sie dort erneut. Prüfen Sie das Protokoll von {node} und beheben Sie die \
+         Ursache."
+        "Havre volverá a iniciarla allí. Consulte el registro de {node} y corrija la causa.";
     read_log(node)
         "Check the log of {node}, fix the cause, then start the application there again."
         "Consultez le journal de {node}, corrigez la cause, puis redémarrez l’application sur ce \

@@ -93,9 +93,9 @@ static SERVICE: E = E::new("service", "Contains all settings of the module, exce
             "maxloop_retry",
             ValueKind::WordOr("off", &seconds(1, DAY_S)),
             "off",
-            "If `maxloop` has stopped the module, it is started again after this delay. The delay \
-             doubles with each attempt. With `off`, the module stays stopped (Havre's own \
-             attribute).",
+            "If Havre has stopped the module after a failure, it is started again after this \
+             delay. The delay doubles with each attempt, up to 10 minutes. With `off`, the module \
+             stays stopped (Havre's own attribute).",
         )
         .live(),
         A::default(

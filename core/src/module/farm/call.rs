@@ -2,7 +2,7 @@
 
 use super::{FarmMode, FarmModule};
 use crate::{
-    checks::{RefusedRepairs, checker::RunningClasses},
+    checks::{RefusedRepairs, checker::RunningClasses, restart_limit::RetryStage},
     effect::Effect,
     machine::Out,
     module::{
@@ -19,6 +19,11 @@ impl CheckedModule for FarmModule {
         ModuleFacts {
             classes: self.classes(),
             running: self.shown().0 == State::Up,
+            stage: match self.mode {
+                FarmMode::Stopped => RetryStage::Stopped,
+                FarmMode::Up if !self.runner.is_giving_up() => RetryStage::HasRole,
+                _ => RetryStage::Changing,
+            },
             // A farm has no primary, so a switchover is impossible.
             refused: RefusedRepairs { restart: false, swap: true },
             disk_stalls: false,

@@ -3,7 +3,7 @@
 
 use super::{Mirror, MirrorAction, MirrorMode, SecondaryProgress};
 use crate::{
-    checks::checker::RunningClasses,
+    checks::{checker::RunningClasses, restart_limit::RetryStage},
     machine::Out,
     module::{
         runner::ModuleKind,
@@ -11,7 +11,7 @@ use crate::{
         watch::{ChecksRequest, ModuleFacts},
     },
     quorum,
-    status::{State, WaitReason},
+    status::{Phase, State, WaitReason},
     time::Instant,
 };
 
@@ -21,12 +21,25 @@ impl Mirror {
         ModuleFacts {
             classes: self.classes(),
             running: !matches!(state, State::Stop | State::Wait),
+            stage: self.retry_stage(),
             refused: self.mode.refused(),
             disk_stalls: self.disk_stalls(),
             peer_heard: self.peer.alive,
             up_to_date: self.settings.procedure_options.replicated.then(|| self.up_to_date()),
             links_up: 0,
             start_failed: self.runner.halted,
+        }
+    }
+
+    fn retry_stage(&self) -> RetryStage {
+        let is_replaced = self.runner.record_writer.durable().was_primary
+            && self.summary().is_some_and(|it| it.serving && it.phase == Phase::Ready);
+        match self.mode {
+            MirrorMode::Stopped if is_replaced => RetryStage::Replaced,
+            MirrorMode::Stopped => RetryStage::Stopped,
+            _ if self.runner.is_giving_up() || self.leaving.is_some() => RetryStage::Changing,
+            MirrorMode::Primary { .. } | MirrorMode::Secondary { .. } => RetryStage::HasRole,
+            _ => RetryStage::Changing,
         }
     }
 

@@ -120,7 +120,7 @@ impl Mirror {
         };
         let failback = Failback { then: then.clone(), since: now };
         if !self.can_fail_back() {
-            let owed = start_failed && *then == StopGoal::Stop;
+            let owed = (start_failed || detected) && *then == StopGoal::Stop;
             self.failback = owed.then_some(failback);
             return false;
         }
@@ -212,9 +212,10 @@ impl Mirror {
             }
             MirrorMode::FailingBack { link } if idle => {
                 let moved = self.resync_advanced_at().unwrap_or(failback.since).max(failback.since);
-                // If this node is going to STOP after the failback anyway, it waits for the resync
-                // without a time limit.
-                let stuck = now.since(moved) >= STUCK_LIMIT && failback.then != StopGoal::Stop;
+                // If this node will not try the application again, it waits for the resync without
+                // a time limit.
+                let tries_again = failback.then != StopGoal::Stop || self.settings.retries;
+                let stuck = now.since(moved) >= STUCK_LIMIT && tries_again;
                 if link == SecondaryProgress::InSync || stuck || !self.peer_is_started() {
                     let then = failback.then.clone();
                     // If the peer was lost in the meantime, the failback stays pending until the

@@ -29,6 +29,8 @@ pub struct MirrorSettings {
     pub addresses: Vec<VirtualIp>,
     /// Whether automatic failover is enabled (the attribute `failover`).
     pub failover: bool,
+    /// Whether a module that Havre has stopped is started again (the attribute `maxloop_retry`).
+    pub retries: bool,
     /// Whether this node should take the primary role back (the attribute `defaultprim`).
     pub preferred: PreferredPrimary,
     /// The quorum policy, which applies when the peer is not responding.
@@ -98,6 +100,7 @@ impl MirrorSettings {
             scripts: ScriptSettings::new(module, config),
             addresses,
             failover: config.service.failover,
+            retries: config.service.maxloop_retry.is_some(),
             preferred: match config.service.default_primary {
                 DefaultPrimary::Alone => PreferredPrimary::Nobody,
                 DefaultPrimary::Node(preferred) if preferred == node => PreferredPrimary::ThisNode,

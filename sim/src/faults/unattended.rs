@@ -1,0 +1,159 @@
+//! Generates plans for a site without staff. The module has the shipped settings, and nobody gives
+//! a command after the faults. The application must come back by itself, on a pair that is in sync.
+
+use std::time::Duration;
+
+use havre_core::{
+    config::{
+        checker::{CheckerKind, PingChecker},
+        module::{
+            CheckAction, CheckerClass, CheckerConfig, ChecksConfig, ErrdConfig, ProcConfig,
+            ProcessAction, StartFailure,
+        },
+    },
+    effect::ModuleCommand,
+};
+
+use super::{DrawSequence, FIRST_FAULT_US, KINDS, MirrorPlanFault};
+use crate::{
+    chance::{Chance, DrawPurpose},
+    net::HostId,
+    plan::{
+        CheckStep, ClusterSetup, PlanAction, PlanStep, RunPlan, ScriptFault, ScriptKind, Selector,
+        When,
+    },
+    scenario::{ends_of, pair_steps},
+    time::{SimTime, micros},
+};
+
+/// The `maxloop_retry` of the shipped modules.
+const FIRST_PAUSE: Duration = Duration::from_secs(5);
+const PROCESS: &str = "app";
+const ROUTER: &str = "router";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum SiteTrouble {
+    StartsFail,
+    Crashes,
+    RouterAway,
+    /// Every machine loses power, perhaps while the application is idle.
+    Blackout,
+    Switchover,
+}
+
+pub(super) fn plan(seed: u64) -> RunPlan {
+    use SiteTrouble::{Blackout, Crashes, RouterAway, StartsFail, Switchover};
+    let mut draw = DrawSequence { chance: Chance::new(seed, DrawPurpose::Plan, 10), number: 0 };
+    let setup = setup(&mut draw);
+    let (mut steps, mut at) = (pair_steps(), FIRST_FAULT_US);
+    for _ in 0..draw.between(1, 8) {
+        let trouble =
+            draw.pick(&[StartsFail, StartsFail, Crashes, RouterAway, Blackout, Switchover]);
+        at = add(trouble, at, &mut draw, &mut steps) + draw.between(0, 15_000_000);
+    }
+    let mut kinds = super::swarm_of(&KINDS, &mut draw);
+    // An administrator's stop is final.
+    kinds.retain(|kind| *kind != MirrorPlanFault::Command);
+    let gap_us = draw.pick(&[2, 5, 20]) * 1_000_000;
+    super::add_faults(&kinds, at - FIRST_FAULT_US, gap_us, &setup, &mut draw, &mut steps);
+    let over = super::last_at(&steps).max(at);
+    super::finish(over, &setup, &mut steps);
+    // The pause doubles, so it is never much longer than the faults have lasted.
+    let pause = Duration::from_micros(over - FIRST_FAULT_US) * 2;
+    if let Some(PlanAction::Expect { within, .. }) = (steps.iter_mut().rev())
+        .map(|step| &mut step.action)
+        .find(|action| matches!(action, PlanAction::Expect { .. }))
+    {
+        *within += pause;
+    }
+    RunPlan { ends: ends_of(&steps), ..super::whole(format!("unattended {seed}"), setup, steps) }
+}
+
+fn setup(draw: &mut DrawSequence) -> ClusterSetup {
+    let mut setup =
+        ClusterSetup { unattended: true, failover: true, checks: checks(), ..super::setup(draw) };
+    setup.load.every = Duration::from_millis(draw.pick(&[100, 300]));
+    setup.restart_limit.on_start_failure = StartFailure::Stop;
+    setup.restart_limit.retry = Some(FIRST_PAUSE);
+    setup
+}
+
+fn checks() -> ChecksConfig {
+    let process = ProcConfig {
+        name: PROCESS.to_owned(),
+        service: false,
+        name_regex: None,
+        arg_regex: None,
+        class: CheckerClass::Prim,
+        action: ProcessAction::Restart,
+        restart_services: None,
+        at_least: Some(1),
+        at_max: None,
+        start_after: 0,
+    };
+    let router = CheckerConfig {
+        ident: ROUTER.to_owned(),
+        when: CheckerClass::Pre,
+        action: CheckAction::Wait,
+        shared: false,
+        interval: Duration::from_secs(1),
+        timeout: Duration::from_millis(500),
+        kind: CheckerKind::Ping(PingChecker { addr: ROUTER.to_owned() }),
+    };
+    let errd = Some(ErrdConfig { poll: Duration::from_secs(5), procs: vec![process] });
+    let mut checks = ChecksConfig { errd, checkers: vec![router], ..ChecksConfig::default() };
+    checks.failover.period = Duration::from_millis(500);
+    checks.failover.handle_time = Duration::from_millis(1_500);
+    checks
+}
+
+/// Adds the steps of one trouble, and returns the time of the last.
+fn add(
+    trouble: SiteTrouble,
+    mut at: u64,
+    draw: &mut DrawSequence,
+    steps: &mut Vec<PlanStep>,
+) -> u64 {
+    let mut after = |pause: Duration, action| {
+        at += micros(pause);
+        steps.push(PlanStep { when: When::At(SimTime::from_micros(at)), action, line: None });
+    };
+    let nodes = if draw.one_in(2) { Selector::Nodes } else { super::any_node(draw) };
+    match trouble {
+        SiteTrouble::StartsFail => {
+            let kind = draw.pick(&[ScriptKind::Start, ScriptKind::Start, ScriptKind::Prestart]);
+            let (fault, times) = (ScriptFault::Fail, draw.between(1, 4) as u32);
+            after(Duration::ZERO, PlanAction::Script { who: nodes, kind, fault, times });
+        }
+        SiteTrouble::Crashes => {
+            for _ in 0..draw.between(1, 12) {
+                let (who, what) = (Selector::Primary, format!("proc.{PROCESS}"));
+                after(
+                    draw.millis(100, 4_000),
+                    PlanAction::Check { who, what, to: CheckStep::Fails },
+                );
+            }
+        }
+        SiteTrouble::RouterAway => {
+            for to in [CheckStep::Fails, CheckStep::Works].repeat(draw.between(1, 5) as usize) {
+                let what = format!("ping.{ROUTER}");
+                after(draw.millis(1_000, 6_000), PlanAction::Check { who: nodes, what, to });
+            }
+        }
+        SiteTrouble::Blackout => {
+            after(Duration::ZERO, PlanAction::Load(draw.one_in(3)));
+            after(draw.millis(0, 12_000), PlanAction::Load(true));
+            let mut pause = draw.millis(0, 300);
+            for host in [HostId::A, HostId::B, HostId::W] {
+                let (who, back_after) = (Selector::Host(host), Some(draw.millis(100, 20_000)));
+                let cut = PlanAction::PowerCut { who, in_write: false, back_after };
+                after(std::mem::take(&mut pause), cut);
+            }
+        }
+        SiteTrouble::Switchover => {
+            let (who, command) = (super::any_node(draw), ModuleCommand::Swap);
+            after(Duration::ZERO, PlanAction::Command { who, command });
+        }
+    }
+    at
+}
