@@ -28,7 +28,10 @@ pub use self::{
     cause::{Responsible, VerdictCause},
     choice::DataChoice,
 };
-use crate::{status::NodeStatus, time::Instant};
+use crate::{
+    status::{Impediment, NodeStatus},
+    time::Instant,
+};
 
 /// If the status that a node reported is older than this, the node counts as not responding.
 pub const STATEMENT_AGE_MAX: Duration = Duration::from_secs(20);
@@ -122,6 +125,19 @@ impl Verdict {
     /// correct data.
     pub fn needs_choice_of_data(&self) -> bool {
         self.choice.is_some()
+    }
+
+    /// Returns whether a switchover is safe and worth trying. After a failed start on the
+    /// secondary, only a switchover can make the module protected again.
+    pub fn allows_drill(&self) -> bool {
+        let is_unproven = matches!(
+            &self.cause,
+            VerdictCause::StartFailed { node, .. }
+            | VerdictCause::Impeded { node, impediment: Impediment::TakeoverFailed { .. } }
+                if !self.serving.contains(node)
+        );
+        self.protection == Protection::Protected
+            || self.protection == Protection::Unprotected && is_unproven
     }
 
     fn new(protection: Protection, cause: VerdictCause, serving: &[&Member<'_>]) -> Self {

@@ -98,6 +98,7 @@ fn a_drill_loses_nothing_and_leaves_the_application_running_if_the_secondary_can
         "{steps}"
     );
     assert_eq!(lab.ends(0, "status", "--wait serving --check")["primary"], "node1");
+    assert_eq!(lab.ends(0, "status", "")["protection"], "unprotected", "node2 cannot start");
 
     std::thread::scope(|scope| {
         // The power cut ends a command that is running on the server.
@@ -107,7 +108,7 @@ fn a_drill_loses_nothing_and_leaves_the_application_running_if_the_secondary_can
         assert_ne!(sleeper.join().expect("it ends"), Some(0));
     });
     lab.ends(125, "exec", "node2 true");
-    assert!(comes_true(|| lab.ends(0, "status", "")["protection"] == "unprotected"));
+    assert!(comes_true(|| lab.call("exec", "node1 havre waitstate ALONE").0 == Some(0)));
     lab.ends(1, "status", "--wait protected --timeout 1s");
     assert!(lab.drill(2, "--yes").contains("needs a protected application"));
 }

@@ -215,9 +215,16 @@ fn a_failed_takeover_is_remembered_by_the_next_daemon() {
     // `start_prim`.
     pair.play("order = 'b', do = 'restart'\nafter = '10s', expect = 'b SECOND Ready'");
     assert_eq!(verdict(&pair, &[A, B]).cause, before.cause);
-    // Stopping and starting the module counts as the operator's acknowledgement of the failure.
+    // An administrator's start proves nothing either. Only a start of the application does.
     pair.play("order = 'b', do = 'stop'\nafter = '5s', order = 'b', do = 'start'");
     pair.play("after = '30s', expect = 'a PRIM Ready, b SECOND Ready'");
+    assert_eq!(verdict(&pair, &[A, B]).cause, before.cause);
+    assert!(verdict(&pair, &[A, B]).allows_drill());
+    for (from, states) in
+        [("a", "b PRIM Ready, a SECOND Ready"), ("b", "a PRIM Ready, b SECOND Ready")]
+    {
+        pair.play(&format!("order = '{from}', do = 'swap'\nafter = '30s', expect = '{states}'"));
+    }
     assert_verdict!(verdict(&pair, &[A, B]), Protected, Cause::PairReady { .. });
 }
 

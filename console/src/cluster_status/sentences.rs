@@ -240,6 +240,9 @@ fn finding(l: Language, cluster_status: &ClusterStatus, verdict: &Verdict) -> (S
         }
         Cause::Waits { node, reason } => wait(l, cluster_status, node, reason),
         Cause::Changing { node } => wait(l, cluster_status, node, &WaitReason::Transition),
+        Cause::StartFailed { node, script } if verdict.allows_drill() => {
+            (w::start_failed(l, script, node), impediment_words::try_again(l, node))
+        }
         Cause::StartFailed { node, script } => {
             (w::start_failed(l, script, node), w::read_log(l, node))
         }

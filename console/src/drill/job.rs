@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow, bail};
-use havre_core::verdict::Protection;
 use havre_runtime::{api::routes::Caller, events::time::now_ms};
 use tokio::sync::oneshot;
 
@@ -34,7 +33,7 @@ pub(super) fn obstacle(status: &ClusterStatus, l: Language, name: &str) -> Optio
     };
     if !card::is_mirror(status, module) {
         Some(words::only_mirrors(l))
-    } else if module.verdict.protection != Protection::Protected {
+    } else if !module.verdict.allows_drill() {
         Some(words::not_protected(l, sentences::of(l, status, module).cause))
     } else if module.installed.is_none() {
         Some(words::elsewhere(l, module.members.join(", ")))

@@ -11,7 +11,6 @@ use havre_core::{
     config::module::DefaultPrimary,
     effect::ModuleCommand,
     status::{Arbiter, ModuleStatus, Phase, ReasonCode, State},
-    verdict::Protection,
 };
 use havre_runtime::{
     api::{
@@ -190,7 +189,8 @@ impl<'a> RunningDrill<'a> {
         Ok(None)
     }
 
-    /// Waits for the verdict "protected". Gives up early if nothing is about to change it.
+    /// Waits for the verdict "protected", apart from a failed start on the secondary. Gives up
+    /// early if nothing is about to change the verdict.
     async fn await_protection(&self) -> Result<StepEnd> {
         let (begun, mut busy_at) = (Instant::now(), Instant::now());
         loop {
@@ -200,7 +200,7 @@ impl<'a> RunningDrill<'a> {
             let module = cluster.module(self.name).context("the module was removed")?;
             let is_whole = pair.iter().all(|it| it.phase == Phase::Ready)
                 && pair.iter().any(|it| it.state == State::Second);
-            if is_whole && module.verdict.protection == Protection::Protected {
+            if is_whole && module.verdict.allows_drill() {
                 return Ok(StepEnd::Passed);
             }
             if pair.iter().any(|it| it.phase == Phase::Transient) {
@@ -268,7 +268,10 @@ impl<'a> RunningDrill<'a> {
         let began = began.and_then(|mut log| log.entries.pop()).map(|entry| entry.time);
         let started = self.watch(node, STEP_LIMIT, |status| {
             has_begun |= is_primary(status);
-            let has_failed = status.failed_script.is_some() || has_begun && !is_primary(status);
+            // A secondary keeps reporting an earlier failure.
+            let is_new = status.state != State::Second;
+            let has_failed =
+                is_new && status.failed_script.is_some() || has_begun && !is_primary(status);
             rests_since = rests_since.or(Some(Instant::now())).filter(|_| is_stopped(status));
             let has_stopped = rests_since.is_some_and(|since| since.elapsed() > REACTION);
             if status.starts > starts && serves(status) {

@@ -76,7 +76,7 @@ use self::{
     deferral::DeferredGeneration,
     directory::DirectoryCheck,
     edition::EditionWatch,
-    failback::{Failback, PromotionStage},
+    failback::{Failback, FailureSequel, PromotionStage},
     health::{AwaitedProof, ResyncWatch},
     leaving::DelayedStop,
     mode::{Admission, Following, FollowingProgress, MirrorMode, RoleSearch, SecondaryProgress},
@@ -244,9 +244,9 @@ pub struct Mirror {
     /// Whether the daemon is about to exit. If so, a pending failback is left to the next run of
     /// the daemon.
     is_shut_down: bool,
-    /// The reason why the last takeover failed. It is kept until a promotion succeeds or an
-    /// administrator starts the module again.
+    /// The reason why the last takeover failed. It is kept until a promotion succeeds.
     takeover_failure: TakeoverFailure,
+    after_failure: FailureSequel,
     edition: EditionWatch,
     restraint: MirrorRestraint,
 }
@@ -306,6 +306,7 @@ impl Mirror {
             hands_back: false,
             is_shut_down: false,
             takeover_failure: beginning.saved.record.takeover_failure.clone(),
+            after_failure: FailureSequel::Nothing,
             edition: EditionWatch::default(),
             restraint: MirrorRestraint::default(),
             settings,

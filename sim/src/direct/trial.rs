@@ -157,7 +157,7 @@ impl DirectEngine<'_> {
         let verdict = self.verdict_of(&self.plan.setup.nodes());
         let deserved = healed && self.plan.setup.failover && self.holds(Condition::InSync);
         // After a failed start or stop, the verdict is right not to say "protected". This lasts
-        // until an administrator starts the module on that node again.
+        // until the script has succeeded on that node.
         let failed = matches!(
             verdict.cause,
             VerdictCause::StartFailed { .. }

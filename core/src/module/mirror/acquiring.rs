@@ -2,7 +2,9 @@
 //! permission to run the application. When the lease is granted, the node starts the application.
 
 use super::{
-    Mirror, MirrorAction, MirrorMode, RoleSearch, edition::RESTORED, failback::PromotionStage,
+    Mirror, MirrorAction, MirrorMode, RoleSearch,
+    edition::RESTORED,
+    failback::{FailureSequel, PromotionStage},
     health::AwaitedProof,
 };
 use crate::{
@@ -88,7 +90,7 @@ impl Mirror {
         if self.starts_for_failback() && from == State::Wait {
             return self.stop_to(now, &StopGoal::Stop, true, out);
         }
-        (self.application, self.failback, self.takeover_failure.script) = (true, None, None);
+        (self.application, self.failback, self.after_failure) = (true, None, FailureSequel::Retry);
         let is_handed_over =
             from == State::Second && self.summary().is_some_and(|summary| !summary.serving);
         let begins = self.plan_generation(generation, &before);

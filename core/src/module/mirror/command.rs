@@ -3,7 +3,9 @@
 
 use super::{
     FollowingProgress, Mirror, MirrorAction, MirrorMode, MirrorRecordPurpose, RoleSearch,
-    SWAP_LIMIT, SecondaryProgress, failback::PromotionStage, mode::StoppingSecondary,
+    SWAP_LIMIT, SecondaryProgress,
+    failback::{FailureSequel, PromotionStage},
+    mode::StoppingSecondary,
     primary::KILL_LIMIT,
 };
 use crate::{
@@ -188,8 +190,9 @@ impl Mirror {
         let was_started = self.runner.record_writer.durable().started
             && self.runner.reason == StateReason::DaemonStarted;
         let is_promoting = matches!(self.mode, MirrorMode::Promoting { .. });
-        if is_promoting {
-            self.takeover_failure.script = self.runner.halted.map(str::to_owned);
+        if let Some(script) = self.runner.halted.filter(|_| is_promoting) {
+            self.takeover_failure.script = Some(script.to_owned());
+            self.after_failure = FailureSequel::Nothing;
         }
         match command {
             // The module was already started before the daemon restarted, so keep any pending
@@ -244,14 +247,13 @@ impl Mirror {
         }
     }
 
-    /// Cancels a pending failback, because this node will try to start the application again. If an
-    /// administrator requested the start, the recorded failure is also cleared, because the
-    /// administrator has presumably dealt with it.
+    /// Cancels a pending failback, because this node will try to start the application again.
     pub(super) fn cancel_failback(&mut self, by: &Actor) {
         self.is_second_attempt = self.failback.take().is_some();
-        if *by == Actor::Administrator {
-            self.takeover_failure = Default::default();
-        }
+        self.after_failure = match by {
+            Actor::Administrator => FailureSequel::Repair,
+            _ => FailureSequel::Retry,
+        };
     }
 
     pub(super) fn start(

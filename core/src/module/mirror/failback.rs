@@ -57,6 +57,16 @@ impl PromotionStage {
     }
 }
 
+/// What has happened since the last takeover failed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub(super) enum FailureSequel {
+    Nothing,
+    /// Havre is trying again.
+    Retry,
+    /// An administrator has started the module, and has presumably removed the cause.
+    Repair,
+}
+
 /// A failback that is in progress, or that is pending because the peer was not available.
 #[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
 pub(super) struct Failback {
@@ -237,12 +247,20 @@ impl Mirror {
         if matches!(self.mode, MirrorMode::Primary { .. }) {
             // With `onstartfailure="ignore"`, a node is primary even if its start script failed.
             self.takeover_failure.script = self.runner.start_failed.map(str::to_owned);
+            self.after_failure = FailureSequel::Nothing;
         }
         let unfinished =
             UnfinishedWork { stop: self.has_leftovers(), failback: self.starts_for_failback() };
         if self.runner.record_writer.remind(&self.takeover_failure, unfinished) {
             self.persist(Vec::new(), MirrorRecordPurpose::Application, out);
         }
+    }
+
+    /// Returns the start script that failed in the last takeover. During a new attempt, there is
+    /// none yet. A secondary still reports it, because only a successful start proves a repair.
+    pub(super) fn failed_takeover_script(&self) -> Option<String> {
+        let is_trying = self.after_failure != FailureSequel::Nothing && !self.mode.follows();
+        self.takeover_failure.script.clone().filter(|_| !is_trying)
     }
 
     fn peer_is_started(&self) -> bool {

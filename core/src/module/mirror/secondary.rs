@@ -4,7 +4,7 @@
 
 use super::{
     FOLLOW_PERIOD, FollowingProgress, Mirror, MirrorAction, MirrorMode, MirrorRecordPurpose,
-    PreferredPrimary, SWAP_LIMIT,
+    PreferredPrimary, SWAP_LIMIT, failback::FailureSequel,
 };
 use crate::{
     event::{Actor, EventKind, ModuleAction},
@@ -184,7 +184,9 @@ impl Mirror {
             PreferredPrimary::Last => self.was_primary_at_start,
         };
         self.was_primary_at_start = false;
-        if wants && self.takeover_failure == Default::default() {
+        let may_start = self.takeover_failure == Default::default()
+            || self.after_failure == FailureSequel::Repair;
+        if wants && may_start {
             self.notify(
                 EventKind::ActionCalled { action: ModuleAction::Swap, by: Actor::DefaultPrimary },
                 out,

@@ -184,7 +184,7 @@ impl Mirror {
             starts: 0,
             checks: Default::default(),
             commands: CommandStatus::all(|command| self.refusal(command)),
-            failed_script: failed_now.or_else(|| self.takeover_failure.script.clone()),
+            failed_script: failed_now.or_else(|| self.failed_takeover_script()),
             safeguards: Some(self.safeguards(now)),
         }
     }
