@@ -345,6 +345,7 @@ impl Mirror {
         self.obey_restraint(now, out);
         self.pursue_failback(now, out);
         self.watch_storage(now, out);
+        self.recheck_addresses_if_due(now, out);
         self.note_reminders(out);
         self.note_editions(now, out);
     }

@@ -4,9 +4,9 @@
 //! its role would otherwise be. The node checks the directories again every few seconds, until the
 //! cause is gone.
 
-use super::{Mirror, MirrorAction, trouble::SLOW_RETRY_PERIOD};
+use super::{Mirror, MirrorAction, MirrorMode, trouble::SLOW_RETRY_PERIOD};
 use crate::{
-    effect::Outcome,
+    effect::{AddressRequest, Effect, Outcome},
     generation::{CopyState, Lineage},
     machine::Out,
     module::{decide::Decision, procedure, runner::ModuleKind},
@@ -61,6 +61,21 @@ impl Mirror {
         };
         self.begin(now, sequence, out);
         true
+    }
+
+    /// Checks again on a secondary whether the virtual IPs could be added, so that a problem that
+    /// is gone leaves the verdict. The peer's heartbeats cause regular calls.
+    pub(super) fn recheck_addresses_if_due(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
+        if self.no_address.is_some()
+            && matches!(self.mode, MirrorMode::Secondary { .. })
+            && self.following.address_check.is_none()
+            && now >= self.prepare_at + SLOW_RETRY_PERIOD
+        {
+            let (op, module) = (self.runner.ops.take(), self.settings.module);
+            let request = AddressRequest::Look(self.settings.addresses.clone());
+            out.push(Effect::Address { op, module, request }.into());
+            (self.following.address_check, self.prepare_at) = (Some(op), now);
+        }
     }
 
     /// Returns `decision` if the disks, the directories and the network interfaces allow it.

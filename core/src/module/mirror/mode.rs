@@ -82,6 +82,8 @@ pub(super) struct Following {
     pub(super) again_at: Option<Instant>,
     /// The deadline by which the primary must hand over its role in a switchover.
     pub(super) swap_until: Option<Instant>,
+    /// The running check whether the virtual IPs could be added now.
+    pub(super) address_check: Option<OpId>,
 }
 
 /// The state that a primary keeps in order to admit its secondary to replication.

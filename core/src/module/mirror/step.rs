@@ -253,6 +253,10 @@ impl Mirror {
             }
             return;
         }
+        if self.following.address_check.take_if(|check| *check == op).is_some() {
+            self.no_address.take_if(|_| outcome == Outcome::Done);
+            return;
+        }
         if self.admission.standalone_op == Some(op) {
             self.admission.standalone_op = None;
             return;
