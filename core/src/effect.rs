@@ -467,6 +467,9 @@ pub enum VolumeRequest {
     /// [`Outcome::Failed`] if the disk is broken, and no result arrives while the disk hangs. A
     /// disk that is merely full does not fail the test.
     Probe(StorageProbe),
+    /// On a target that has reported [`VolumeEvent::Receiving`]: acknowledge changes on receipt
+    /// again.
+    AcknowledgeReceipt,
 }
 
 /// One test of the storage. A disk is tested with a small write and a sync. The data path is tested
@@ -532,6 +535,11 @@ pub enum VolumeEvent {
         /// A line for the log.
         note: Option<String>,
     },
+    /// The stream has been idle for a while, and everything that the target has acknowledged is
+    /// durable. That stays true until the target gets [`VolumeRequest::AcknowledgeReceipt`].
+    Flushed,
+    /// A change has arrived after [`Flushed`](Self::Flushed).
+    Receiving,
 }
 
 /// The requests that concern virtual IP addresses.

@@ -229,6 +229,8 @@ mutants! {
     RestoreStaysUpToDate,
     /// A restore waits without limit for a peer whose disk hangs.
     RestoreAwaitsHungPeer,
+    /// A secondary that is recorded as flushed acknowledges a change before it is durable.
+    FlushedTargetAcksEarly,
 }
 
 #[cfg(feature = "mutants")]

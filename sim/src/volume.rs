@@ -272,7 +272,13 @@ impl SimVolume {
             }
             VolumeRequest::Follow { generation, .. } => {
                 let answer_timeout = rfs.send_timeout;
-                let config = TargetConfig { module, signature, generation, answer_timeout };
+                let config = TargetConfig {
+                    module,
+                    signature,
+                    generation,
+                    answer_timeout,
+                    contract: rfs.contract,
+                };
                 let machine = ReplicationTarget::new(config, now);
                 DataPathRole::Target(Box::new(BlockTarget::new(machine, host, jobs, now)))
             }

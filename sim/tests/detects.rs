@@ -56,10 +56,11 @@ pub(crate) const KNOWN: [(Mutant, u64); 28] = [
 
 /// The bugs that random plans do not expose. They appear only if the module has checkers, or if a
 /// particular fault persists. Each bug is listed with a scenario that exposes it.
-const BY_SCENARIO: [(Mutant, &str); 25] = [
+const BY_SCENARIO: [(Mutant, &str); 26] = [
     (Mutant::CompleteBarrierWhilePeerLost, "quorum/commits-wait-for-the-witness"),
     (Mutant::TargetAcksBeforeSync, "replication/both-lose-power-after-a-commit"),
     (Mutant::PromoteBeforeSettled, "sick/power-cut-in-a-slow-takeover"),
+    (Mutant::FlushedTargetAcksEarly, "unattended/power-cut-at-the-first-commit"),
     (Mutant::NewestRunWins, "clones/clone-of-the-primary"),
     (Mutant::LoopForever, "checkers/t-chk-01a-process-restart"),
     (Mutant::CountNotAwaited, "checkers/count-is-awaited"),

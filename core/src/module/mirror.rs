@@ -31,6 +31,7 @@ mod deferral;
 mod directory;
 mod edition;
 mod failback;
+mod flushed;
 mod health;
 mod leaving;
 mod leftovers;
@@ -157,6 +158,10 @@ pub enum MirrorRecordPurpose {
     /// The write stores the state of the application for the next run of the daemon. No decision in
     /// this run waits for it.
     Application,
+    /// The write records an idle secondary as flushed.
+    Flushed,
+    /// The write withdraws that statement. The data path may then acknowledge changes on receipt.
+    Receiving,
 }
 
 #[derive(Debug, Clone, Default, serde::Serialize, serde::Deserialize)]

@@ -19,6 +19,7 @@
 use std::time::Duration;
 
 use crate::{
+    config::module::BarrierAcknowledgement,
     effect::{Outcome, VolumeEvent},
     generation::Generation,
     ids::{OpId, Seq},
@@ -46,6 +47,8 @@ pub const RECONNECT_PERIOD: Duration = Duration::from_millis(500);
 pub const TROUBLE_DELAY: Duration = Duration::from_secs(2);
 /// An applied change is synced within this time, even if the source requests no sync.
 pub const SYNC_PERIOD: Duration = Duration::from_secs(1);
+/// If nothing arrives for this long after the last sync, the target reports that it is flushed.
+pub const IDLE_DELAY: Duration = Duration::from_secs(3);
 /// The maximum number of elements that are acknowledged as received but not yet applied. Further
 /// elements are not acknowledged, so that the source's window fills and the source slows down.
 pub const BACKLOG_MAX: u64 = 8_192;
@@ -67,6 +70,17 @@ pub enum TargetState {
     Ended,
     /// The local disk failed.
     Failed,
+}
+
+/// When the target acknowledges the receipt of an element. The module may record a copy as flushed
+/// only while every acknowledged element is durable.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum ReceiptTiming {
+    OnArrival,
+    /// When the element is durable, because [`VolumeEvent::Flushed`] was reported.
+    Flushed,
+    /// The same, but [`VolumeEvent::Receiving`] has been reported since.
+    Waking,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -96,6 +110,7 @@ pub struct ReplicationTarget {
     syncing: Option<Seq>,
     sync_at: Instant,
     acknowledged: (Seq, Seq),
+    receipts: ReceiptTiming,
     /// A received `CaughtUp` element. It is reported when all earlier elements are durable.
     announcement: Option<(Seq, Generation, u64)>,
     drain: Option<TargetDrain>,
@@ -125,6 +140,7 @@ impl ReplicationTarget {
             syncing: None,
             sync_at: now,
             acknowledged: (Seq(0), Seq(0)),
+            receipts: ReceiptTiming::OnArrival,
             announcement: None,
             drain: None,
             refusal: None,
@@ -312,6 +328,14 @@ impl ReplicationTarget {
             self.sync_at = now + SYNC_PERIOD;
         }
         self.received = seq;
+        if self.receipts != ReceiptTiming::OnArrival {
+            self.sync_wanted = seq;
+            if std::mem::replace(&mut self.receipts, ReceiptTiming::Waking)
+                == ReceiptTiming::Flushed
+            {
+                out.push(TargetAction::Event(VolumeEvent::Receiving));
+            }
+        }
         match kind {
             ElementKind::Work { sync } => {
                 if sync {
@@ -393,7 +417,12 @@ impl ReplicationTarget {
         if !self.connected || !matches!(self.state, TargetState::Syncing | TargetState::Following) {
             return;
         }
-        let limit = Seq(self.applied.0.saturating_add(BACKLOG_MAX));
+        let limit = match self.receipts == ReceiptTiming::OnArrival
+            || active(Mutant::FlushedTargetAcksEarly)
+        {
+            true => Seq(self.applied.0.saturating_add(BACKLOG_MAX)),
+            false => self.durable,
+        };
         let received = self.received.min(limit);
         if (received, self.durable) == self.acknowledged {
             return;
@@ -466,6 +495,14 @@ impl ReplicationTarget {
         (behind && !self.has_ended()).then_some(self.sync_at)
     }
 
+    fn idle_deadline(&self) -> Option<Instant> {
+        let is_idle = self.config.contract == BarrierAcknowledgement::Received
+            && self.receipts == ReceiptTiming::OnArrival
+            && self.state == TargetState::Following
+            && self.durable == self.received;
+        is_idle.then(|| self.sync_at + IDLE_DELAY)
+    }
+
     fn connection_deadline(&self) -> Option<Instant> {
         match self.state {
             TargetState::Connecting => (!self.is_busy()).then_some(self.retry_at),
@@ -496,6 +533,12 @@ impl Machine for ReplicationTarget {
                     self.fail(error, out);
                 }
             }
+            TargetInput::AcknowledgeReceipt if self.receipts == ReceiptTiming::Waking => {
+                self.receipts = ReceiptTiming::OnArrival;
+                self.sync_at = self.sync_at.max(now);
+                self.acknowledge(out);
+            }
+            TargetInput::AcknowledgeReceipt => {}
             TargetInput::Command { op, .. } => self.command(op, out),
         }
     }
@@ -513,9 +556,13 @@ impl Machine for ReplicationTarget {
         if self.sync_deadline().is_some_and(|due| due <= now) {
             self.start_sync(out);
         }
+        if self.idle_deadline().is_some_and(|due| due <= now) {
+            self.receipts = ReceiptTiming::Flushed;
+            out.push(TargetAction::Event(VolumeEvent::Flushed));
+        }
     }
 
     fn deadline(&self) -> Option<Instant> {
-        earliest(self.connection_deadline(), self.sync_deadline())
+        earliest(earliest(self.connection_deadline(), self.sync_deadline()), self.idle_deadline())
     }
 }

@@ -13,7 +13,10 @@ use std::collections::VecDeque;
 use havre_core::{
     effect::{Outcome, VolumeEvent, VolumeRequest},
     ids::OpId,
-    replication::{source::SourceCommand, target::TargetCommand},
+    replication::{
+        source::SourceCommand,
+        target::{TargetCommand, TargetInput},
+    },
 };
 
 use super::{SourceDriver, TargetDriver};
@@ -108,7 +111,14 @@ pub trait DataPathDriver {
                 let now = source.now();
                 source.state().machine.probed(now)
             }
-            (VolumeRequest::Fence | VolumeRequest::Probe(_), _) => Outcome::Done,
+            (VolumeRequest::AcknowledgeReceipt, DataPathRole::Target(target)) => {
+                target.input(TargetInput::AcknowledgeReceipt);
+                Outcome::Done
+            }
+            (
+                VolumeRequest::Fence | VolumeRequest::Probe(_) | VolumeRequest::AcknowledgeReceipt,
+                _,
+            ) => Outcome::Done,
             (request, _) => {
                 roles.waiting.push_back((request, asker));
                 self.advance();

@@ -300,7 +300,10 @@ impl Mirror {
             }
             MirrorRecordPurpose::Application => self.continue_after_note(now, out),
             MirrorRecordPurpose::Edition if !ok => self.editions_write_failed(now),
+            MirrorRecordPurpose::Receiving if ok => self.allow_receipts(out),
             MirrorRecordPurpose::InSync
+            | MirrorRecordPurpose::Flushed
+            | MirrorRecordPurpose::Receiving
             | MirrorRecordPurpose::Consent { .. }
             | MirrorRecordPurpose::Unfit
             | MirrorRecordPurpose::Edition

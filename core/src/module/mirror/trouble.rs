@@ -47,6 +47,8 @@ impl Mirror {
                 self.detach(now, &reason, out);
             }
             VolumeEvent::BarrierHeld => drop(self.need_generation(now)),
+            VolumeEvent::Flushed => self.target_flushed(out),
+            VolumeEvent::Receiving => self.target_receives(out),
             VolumeEvent::Failed { error } => self.volume_failed(now, &error, out),
             VolumeEvent::QuarantinedFiles(folders) => self.files_quarantined(folders, out),
             VolumeEvent::Trouble { reason } => {

@@ -18,6 +18,7 @@ fn fresh() -> ReplicationTarget {
         signature: 7,
         generation: GENERATION,
         answer_timeout: Duration::from_secs(30),
+        contract: BarrierAcknowledgement::Durable,
     };
     ReplicationTarget::new(config, Instant::ZERO)
 }

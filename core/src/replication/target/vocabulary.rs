@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use crate::{
+    config::module::BarrierAcknowledgement,
     effect::{Outcome, VolumeEvent},
     generation::Generation,
     ids::{ModuleId, OpId, Seq},
@@ -23,6 +24,7 @@ pub struct TargetConfig {
     pub generation: Generation,
     /// If the source does not reply within this time, the connection is abandoned.
     pub answer_timeout: Duration,
+    pub contract: BarrierAcknowledgement,
 }
 
 /// The commands from the module's state machine.
@@ -73,6 +75,8 @@ pub enum TargetInput {
         /// The cause and the remedy.
         error: String,
     },
+    /// The module's record now says that acknowledged changes may not be durable.
+    AcknowledgeReceipt,
     /// A command from the module's state machine.
     Command {
         /// The id under which [`TargetAction::Finished`] reports the result.

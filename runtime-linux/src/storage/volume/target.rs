@@ -147,6 +147,7 @@ impl TargetDataPath {
             signature,
             generation,
             answer_timeout: ANSWER_LIMIT,
+            contract: settings.rfs.contract,
         };
         let mut state = TargetDriverState::new(ReplicationTarget::new(config, clock::now()));
         state.reports.events = repair.unwrap_or_default();

@@ -160,6 +160,7 @@ impl MountedDirectories {
             VolumeRequest::Admit { .. }
             | VolumeRequest::Standalone { .. }
             | VolumeRequest::Settle
+            | VolumeRequest::AcknowledgeReceipt
             | VolumeRequest::Probe(_) => {}
         }
         Ok(block.command(request).await)

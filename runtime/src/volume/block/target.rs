@@ -53,7 +53,13 @@ pub(super) fn start(
     let (module, now) = (settings.module, (settings.system.clock)());
     let (link, signature) =
         settings.link.renewed().unwrap_or((settings.link.clone(), settings.signature));
-    let config = TargetConfig { module, signature, generation, answer_timeout: ANSWER_LIMIT };
+    let config = TargetConfig {
+        module,
+        signature,
+        generation,
+        answer_timeout: ANSWER_LIMIT,
+        contract: settings.rfs.contract,
+    };
     let disks = ModuleDisks::to_follow(settings, generation, quarantine_as)?;
     let workers = DiskWorkers::start(disks, waker)?;
     let setup = verification::setup(settings, Arc::clone(workers.disks()), waker);

@@ -44,7 +44,10 @@ pub(super) struct Secondary {
 fn new_state(now: Instant) -> TargetDriverState {
     let (module, signature) = (CONFIG.module, CONFIG.signature);
     let answer_timeout = CONFIG.send_timeout;
-    let config = TargetConfig { module, signature, generation: GENERATION, answer_timeout };
+    // No module records this target as flushed, and only that depends on the contract.
+    let contract = havre_core::config::module::BarrierAcknowledgement::Durable;
+    let config =
+        TargetConfig { module, signature, generation: GENERATION, answer_timeout, contract };
     TargetDriverState::new(ReplicationTarget::new(config, now))
 }
 

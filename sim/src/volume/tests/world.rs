@@ -392,6 +392,7 @@ impl VolumePair {
                 let number = self.generation.number;
                 self.at(self.profile.standalone_delay_us, PairEvent::Standalone { number });
             }
+            VolumeEvent::Receiving => self.command(node, VolumeRequest::AcknowledgeReceipt),
             VolumeEvent::Failed { error } => {
                 self.violations.push(format!("a healthy disk failed: {error}"));
             }
