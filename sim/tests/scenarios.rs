@@ -100,6 +100,11 @@ fn every_scenario_of_checkers_passes_with_the_production_agent() {
 }
 
 #[test]
+fn the_application_comes_back_without_an_administrator() {
+    check(Engine::Direct, "unattended", 6);
+}
+
+#[test]
 fn every_bug_that_was_found_once_stays_fixed() {
     check(Engine::Direct, "regressions", 4);
 }

@@ -95,6 +95,7 @@ pub fn decide(view: &RoleFacts<'_>) -> Decision {
     use Decision::{Promote, Wait};
     if let Some(summary) = view.heard
         && summary.signature != view.signature
+        && !has_only_current_copy(view, summary)
     {
         return Wait(WaitReason::ConfigurationDiffers {
             local: view.signature,
@@ -144,6 +145,16 @@ pub fn decide(view: &RoleFacts<'_>) -> Decision {
         PrimaryChoice::Theirs | PrimaryChoice::TheirTurn => Wait(not_up_to_date(view)),
         PrimaryChoice::Nobody(reason) => Wait(reason),
     }
+}
+
+/// Returns whether the peer has missed writes, and so cannot run the application. Its settings then
+/// do not matter, because this node would also run without that peer.
+fn has_only_current_copy(view: &RoleFacts<'_>, summary: &MirrorSummary) -> bool {
+    view.replicated
+        && !summary.serving
+        && summary.lineage.current.is_some()
+        && usable(view.lineage)
+        && compare(view.lineage, &summary.lineage) == Relation::LocalNewer
 }
 
 /// Returns whether the peer is still in SECOND, with a usable copy of this node's generation. The

@@ -107,10 +107,12 @@ impl Mirror {
         let Some(summary) = self.peer.summary.as_ref() else {
             return ClaimDecision::RefusedLineage;
         };
-        if summary.signature != self.settings.signature {
+        let local = &self.lineage();
+        let is_behind = self.settings.procedure_options.replicated
+            && compare(local, &summary.lineage) == Relation::RemoteNewer;
+        if summary.signature != self.settings.signature && !is_behind {
             return ClaimDecision::RefusedConfiguration;
         }
-        let local = &self.lineage();
         let behind =
             local.copy == CopyState::Consistent && summary.lineage.copy != CopyState::Consistent;
         let gives_up_copy =
