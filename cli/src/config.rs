@@ -15,7 +15,10 @@ use havre_core::config::{
     self,
     cluster::ClusterConfig,
     error::{ConfigErrors, Diagnostic, Severity},
-    module::{ModuleConfig, ReplicatedKind},
+    module::{
+        BarrierAcknowledgement, CheckAction, ModuleConfig, QuorumPolicy, ReplicatedKind, RfsConfig,
+        StartFailure,
+    },
     text::TEXT_BYTES_MAX,
 };
 use havre_runtime::{
@@ -286,6 +289,7 @@ pub(super) fn check_module(
         Ok(parsed) => {
             let mut found = around.check(file, text, &parsed.value, parsed.notices);
             found.extend(lacking::check(file, text, &parsed.value, scripts, around.system));
+            found.extend(needs_a_person(file, &parsed.value));
             found.extend(syncfs_is_no_barrier(file, &parsed.value, around.system));
             found
         }
@@ -307,6 +311,40 @@ fn two_primaries(file: &Path, cluster: &ClusterConfig) -> Option<Diagnostic> {
         ..Diagnostic::default()
     };
     cluster.witness.is_none().then_some(notice)
+}
+
+/// Returns a notice for each setting with which the application can stay down until somebody gives
+/// a command.
+fn needs_a_person(file: &Path, config: &ModuleConfig) -> Vec<Diagnostic> {
+    let notice = |message: &str, remedy: &str| Diagnostic {
+        file: file.to_owned(),
+        line: 1,
+        column: 1,
+        severity: Severity::Notice,
+        message: message.to_owned(),
+        remedy: remedy.to_owned(),
+        ..Diagnostic::default()
+    };
+    let (service, checks) = (&config.service, &config.checks);
+    let may_stop = service.on_start_failure != StartFailure::Ignore
+        || checks.errd.is_some()
+        || checks.checkers.iter().any(|it| it.action != CheckAction::Wait);
+    let gives_up = (may_stop && service.maxloop_retry.is_none()).then(|| {
+        notice(
+            "if Havre stops this module after a failure, it stays stopped until somebody starts it",
+            "add maxloop_retry=\"5s\" to <service>, so that Havre keeps trying",
+        )
+    });
+    let on_receipt = |rfs: &RfsConfig| rfs.contract == BarrierAcknowledgement::Received;
+    let waits = config.quorum == QuorumPolicy::Lease && config.rfs.as_ref().is_some_and(on_receipt);
+    let waits = waits.then(|| {
+        notice(
+            "if both nodes lose power while the application writes, the secondary does not start \
+             without the primary",
+            "set async=\"none\" in <rfs>, which makes each commit wait for both disks",
+        )
+    });
+    gives_up.into_iter().chain(waits).collect()
 }
 
 /// Returns a notice if `sync` and `syncfs` would not protect the module's replicated directories.

@@ -48,6 +48,7 @@ const GROUPS: [(Label, &[FormSetting]); 4] = [
         ("service", "failover", Some(labels::failover)),
         ("service", "maxloop", Some(labels::repairs)),
         ("service", "loop_interval", Some(labels::repairs_within)),
+        ("service", "maxloop_retry", Some(labels::retry_after)),
     ]),
     (labels::start_and_stop, &[
         ("service", "boot", Some(labels::boot)),

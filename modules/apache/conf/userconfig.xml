@@ -7,7 +7,7 @@
   <macro name="VIRTUAL_IP" value="VIRTUAL_IP_TO_BE_DEFINED"/>
   <macro name="PORT" value="80"/>
   <macro name="TLS_PORT" value="443"/>
-  <service mode="farm" boot="auto" onstartfailure="stop">
+  <service mode="farm" boot="auto" onstartfailure="stop" maxloop_retry="5s">
     <farm>
       <lan name="default"/>
     </farm>

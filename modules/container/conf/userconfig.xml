@@ -20,7 +20,7 @@
   <!-- Seconds without a response that cause a restart: during start-up, and afterwards. -->
   <macro name="BOOT_LIMIT_S" value="300"/>
   <macro name="SILENCE_LIMIT_S" value="30"/>
-  <service mode="mirror" boot="auto" onstartfailure="stop">
+  <service mode="mirror" boot="auto" onstartfailure="stop" maxloop_retry="5s">
     <heart pulse="500" timeout="5000">
       <heartbeat name="default" ident="flow"/>
     </heart>
@@ -33,7 +33,7 @@
         </interface>
       </interface_list>
     </vip>
-    <rfs verify="30d">
+    <rfs async="none" verify="30d">
       <replicated dir="%DIRECTORY%" mode="read_only"/>
     </rfs>
     <check>

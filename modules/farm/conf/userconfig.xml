@@ -7,7 +7,7 @@
   <macro name="VIRTUAL_IP" value="VIRTUAL_IP_TO_BE_DEFINED"/>
   <!-- Optional: a shell command that probes the application to detect a hang. -->
   <macro name="CHECK" value=""/>
-  <service mode="farm" boot="auto" onstartfailure="stop">
+  <service mode="farm" boot="auto" onstartfailure="stop" maxloop_retry="5s">
     <farm>
       <lan name="default"/>
     </farm>

@@ -12,7 +12,7 @@
   <macro name="SILENCE_LIMIT_S" value="60"/>
   <!-- yes: allow settings with which a failover can lose acknowledged writes. -->
   <macro name="ACCEPT_LOSS" value="no"/>
-  <service mode="mirror" boot="auto" onstartfailure="stop">
+  <service mode="mirror" boot="auto" onstartfailure="stop" maxloop_retry="5s">
     <heart pulse="500" timeout="5000">
       <heartbeat name="default" ident="flow"/>
     </heart>
@@ -25,7 +25,7 @@
         </interface>
       </interface_list>
     </vip>
-    <rfs verify="30d">
+    <rfs async="none" verify="30d">
       <replicated dir="%DIRECTORY%/server" mode="read_only"/>
       <replicated dir="%DIRECTORY%/storage" mode="read_only"/>
       <replicated dir="/etc/rancher" mode="read_only"/>

@@ -18,11 +18,11 @@
   <macro name="SILENCE_LIMIT_S" value="120"/>
   <!-- yes: allow settings with which a failover can lose recent changes to the guest's TPM. -->
   <macro name="ACCEPT_LOSS" value="no"/>
-  <service mode="mirror" boot="auto" onstartfailure="stop">
+  <service mode="mirror" boot="auto" onstartfailure="stop" maxloop_retry="5s">
     <heart pulse="500" timeout="5000">
       <heartbeat name="default" ident="flow"/>
     </heart>
-    <rfs verify="30d">
+    <rfs async="none" verify="30d">
       <replicated dir="%DIRECTORY%" mode="read_only"/>
     </rfs>
     <check>

@@ -8,7 +8,7 @@
   <macro name="DIRECTORY" value="DIRECTORY_TO_BE_DEFINED"/>
   <!-- Optional: a shell command that probes the application to detect a hang. -->
   <macro name="CHECK" value=""/>
-  <service mode="mirror" boot="auto" onstartfailure="stop">
+  <service mode="mirror" boot="auto" onstartfailure="stop" maxloop_retry="5s">
     <heart pulse="500" timeout="5000">
       <heartbeat name="default" ident="flow"/>
     </heart>
@@ -21,7 +21,7 @@
         </interface>
       </interface_list>
     </vip>
-    <rfs verify="30d">
+    <rfs async="none" verify="30d">
       <replicated dir="%DIRECTORY%" mode="read_only"/>
     </rfs>
     <check>

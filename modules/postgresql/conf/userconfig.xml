@@ -7,7 +7,7 @@
   <macro name="PGDATA" value="/var/lib/postgresql/%VERSION%/main"/>
   <macro name="PGPORT" value="5432"/>
   <macro name="ACCEPT_LOSS" value="no"/>
-  <service mode="mirror" boot="auto" onstartfailure="stop">
+  <service mode="mirror" boot="auto" onstartfailure="stop" maxloop_retry="5s">
     <heart pulse="500" timeout="5000">
       <heartbeat name="default" ident="flow"/>
     </heart>
@@ -20,7 +20,7 @@
         </interface>
       </interface_list>
     </vip>
-    <rfs verify="30d">
+    <rfs async="none" verify="30d">
       <replicated dir="%PGDATA%" mode="read_only"/>
     </rfs>
     <errd>

@@ -9,7 +9,7 @@
   <macro name="SERVICES" value="redis-server, redis, valkey-server, valkey"/>
   <!-- yes: allow settings with which a failover can lose acknowledged writes. -->
   <macro name="ACCEPT_LOSS" value="no"/>
-  <service mode="mirror" boot="auto" onstartfailure="stop">
+  <service mode="mirror" boot="auto" onstartfailure="stop" maxloop_retry="5s">
     <heart pulse="500" timeout="5000">
       <heartbeat name="default" ident="flow"/>
     </heart>
@@ -22,7 +22,7 @@
         </interface>
       </interface_list>
     </vip>
-    <rfs verify="30d">
+    <rfs async="none" verify="30d">
       <replicated dir="%DIRECTORY%" mode="read_only"/>
     </rfs>
     <errd>

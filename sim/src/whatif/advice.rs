@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use havre_core::config::module::{
-    BootPolicy, ModuleConfig, QuorumPolicy, ServiceMode, StartFailure,
+    BarrierAcknowledgement, BootPolicy, ModuleConfig, QuorumPolicy, ServiceMode, StartFailure,
 };
 use serde::Serialize;
 
@@ -33,7 +33,7 @@ pub struct Advice {
 /// The code of a change, its description, and the change itself.
 type Change = (&'static str, &'static str, fn(&mut ModuleConfig));
 
-const CHANGES: [Change; 5] = [
+const CHANGES: [Change; 7] = [
     ("witness", "With a witness", |config| {
         if config.service.mode == ServiceMode::Mirror {
             config.quorum = QuorumPolicy::Lease;
@@ -49,6 +49,12 @@ const CHANGES: [Change; 5] = [
         if config.service.on_start_failure == StartFailure::Ignore {
             config.service.on_start_failure = StartFailure::Stop;
         }
+    }),
+    ("retry", "With maxloop_retry=\"5s\"", |config| {
+        config.service.maxloop_retry.get_or_insert(Duration::from_secs(5));
+    }),
+    ("async", "With async=\"none\"", |config| {
+        config.rfs.iter_mut().for_each(|rfs| rfs.contract = BarrierAcknowledgement::Durable);
     }),
     ("timeout", "With a heartbeat timeout of 5 s", |config| {
         for timing in config.heart.heartbeats.iter_mut().map(|it| &mut it.timing) {

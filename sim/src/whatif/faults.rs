@@ -159,6 +159,28 @@ impl FaultList<'_> {
         actions.extend([fails(HostId::B, APPLICATION), script, swap]);
         let text = format!("The start on {secondary} fails in a switchover");
         self.add("failed-start", text, FaultScope::PartOfHost(HostId::B), actions);
+        self.of_power_cuts();
+    }
+
+    fn of_power_cuts(&mut self) {
+        let reboot = |host| PlanAction::PowerCut {
+            who: Selector::Host(host),
+            in_write: false,
+            back_after: Some(Duration::ZERO),
+        };
+        let primary = self.module.name_of(HostId::A);
+        let text = format!("All servers lose power, and {primary} does not boot again");
+        let actions = vec![power_cut(HostId::A), reboot(HostId::B), reboot(HostId::W)];
+        self.add("power-cut-kills-primary", text, FaultScope::Alone, actions);
+        let (who, kind, fault) = (Selector::Nodes, ScriptKind::Start, ScriptFault::Fail);
+        let mut actions = Vec::from([HostId::A, HostId::B, HostId::W].map(reboot));
+        for host in HostId::DATA {
+            actions.extend(self.failing(host, is_about_application));
+            actions.push(fails(host, APPLICATION));
+        }
+        actions.push(PlanAction::Script { who, kind, fault, times: 1 });
+        let text = "After a power cut, the first start fails on both servers".to_owned();
+        self.add("failed-starts-at-boot", text, FaultScope::Alone, actions);
     }
 
     fn of_application(&mut self) {

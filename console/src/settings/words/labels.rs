@@ -68,6 +68,11 @@ crate::words::words! {
     repairs()
         "Maximum number of restarts" "Nombre maximal de redémarrages"
         "Maximale Anzahl der Neustarts" "Número máximo de reinicios";
+    retry_after()
+        "Pause before Havre tries again after giving up"
+        "Pause avant que Havre réessaie après un abandon"
+        "Pause, bevor Havre es nach dem Aufgeben erneut versucht"
+        "Pausa antes de que Havre vuelva a intentarlo tras desistir";
     repairs_within()
         "Period in which restarts are counted" "Période de comptage des redémarrages"
         "Zeitraum, in dem Neustarts gezählt werden" "Periodo en el que se cuentan los reinicios";

@@ -4,7 +4,7 @@
   <macro name="SERVICES" value="Apache2.4"/>
   <macro name="VIRTUAL_IP" value="VIRTUAL_IP_TO_BE_DEFINED"/>
   <macro name="PORT" value="80"/>
-  <service mode="farm" boot="auto" onstartfailure="stop">
+  <service mode="farm" boot="auto" onstartfailure="stop" maxloop_retry="5s">
     <farm>
       <lan name="default"/>
     </farm>

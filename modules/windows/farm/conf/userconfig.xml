@@ -3,7 +3,7 @@
 <safe>
   <!-- Comma-separated service names, in start order. -->
   <macro name="SERVICES" value="SERVICES_TO_BE_DEFINED"/>
-  <service mode="farm" boot="auto" onstartfailure="stop">
+  <service mode="farm" boot="auto" onstartfailure="stop" maxloop_retry="5s">
     <farm>
       <lan name="default"/>
     </farm>

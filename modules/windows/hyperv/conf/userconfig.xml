@@ -4,11 +4,11 @@
   <macro name="VM_NAME" value="VM_NAME_TO_BE_DEFINED"/>
   <!-- Holds the guest's disks. The guest's configuration must be elsewhere. -->
   <macro name="DIRECTORY" value="DIRECTORY_TO_BE_DEFINED"/>
-  <service mode="mirror" boot="auto" onstartfailure="stop">
+  <service mode="mirror" boot="auto" onstartfailure="stop" maxloop_retry="5s">
     <heart pulse="500" timeout="5000">
       <heartbeat name="default" ident="flow"/>
     </heart>
-    <rfs verify="30d">
+    <rfs async="none" verify="30d">
       <replicated dir="%DIRECTORY%" mode="read_only"/>
     </rfs>
     <check>

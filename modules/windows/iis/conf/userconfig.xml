@@ -5,7 +5,7 @@
   <macro name="PORT" value="80"/>
   <!-- The page that the checker requests. -->
   <macro name="URL" value="http://localhost:%PORT%/"/>
-  <service mode="farm" boot="auto" onstartfailure="stop">
+  <service mode="farm" boot="auto" onstartfailure="stop" maxloop_retry="5s">
     <farm>
       <lan name="default"/>
     </farm>

@@ -5,7 +5,7 @@
   <macro name="SERVICES" value="SERVICES_TO_BE_DEFINED"/>
   <macro name="VIRTUAL_IP" value="VIRTUAL_IP_TO_BE_DEFINED"/>
   <macro name="DIRECTORY" value="DIRECTORY_TO_BE_DEFINED"/>
-  <service mode="mirror" boot="auto" onstartfailure="stop">
+  <service mode="mirror" boot="auto" onstartfailure="stop" maxloop_retry="5s">
     <heart pulse="500" timeout="5000">
       <heartbeat name="default" ident="flow"/>
     </heart>
@@ -18,7 +18,7 @@
         </interface>
       </interface_list>
     </vip>
-    <rfs verify="30d">
+    <rfs async="none" verify="30d">
       <replicated dir="%DIRECTORY%" mode="read_only"/>
     </rfs>
     <check>
