@@ -101,7 +101,7 @@ fn every_scenario_of_checkers_passes_with_the_production_agent() {
 
 #[test]
 fn the_application_comes_back_without_an_administrator() {
-    check(Engine::Direct, "unattended", 6);
+    check(Engine::Direct, "unattended", 7);
 }
 
 #[test]

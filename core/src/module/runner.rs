@@ -93,6 +93,16 @@ impl<P: Clone> ProcedureRunner<P> {
         )
     }
 
+    /// Stores why the checks keep the module in WAIT. A release also drops a deferred request to
+    /// wait, because no second release would follow it.
+    pub(super) fn hold(&mut self, reason: Option<WaitReason>) {
+        self.held = reason;
+        self.pending.take_if(|request| {
+            self.held.is_none()
+                && matches!(request, DeferredRequest::Call(call) if call.verb == ModuleAction::Wait)
+        });
+    }
+
     /// Returns whether the checks have requested a stop that has not begun yet.
     pub(super) fn is_giving_up(&self) -> bool {
         match &self.pending {

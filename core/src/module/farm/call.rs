@@ -38,9 +38,7 @@ impl CheckedModule for FarmModule {
         self.wake(now);
         match request {
             ChecksRequest::Called(call) => self.called(now, call, out),
-            ChecksRequest::Held(reason) => {
-                self.runner.held = reason;
-            }
+            ChecksRequest::Held(reason) => self.runner.hold(reason),
             // A farm has no failover to enable or disable.
             ChecksRequest::Failover(_) => {}
             ChecksRequest::Holds(holds) => self.runner.holds = holds,

@@ -97,7 +97,7 @@ impl Mirror {
     }
 
     fn hold(&mut self, now: Instant, reason: Option<WaitReason>, out: &mut Out<MirrorAction>) {
-        self.runner.held.clone_from(&reason);
+        self.runner.hold(reason.clone());
         match (&self.mode, reason) {
             (MirrorMode::Waiting(_), _) => self.evaluate(now, out),
             (MirrorMode::Acquiring { from: State::Wait, .. }, Some(reason)) => {
