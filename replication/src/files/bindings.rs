@@ -75,6 +75,8 @@ pub(super) struct BoundFiles {
     clock: u64,
     /// Incremented when an entry moves between a replicated path and an excluded path.
     names: CrossingCount,
+    /// The crossing count at the last call of [`Self::close_crossed`].
+    swept: CrossingCount,
     /// The files that the target must close.
     closing: Vec<FileId>,
 }
@@ -138,6 +140,15 @@ impl BoundFiles {
         }
     }
 
+    /// Closes the named files that were bound before the latest crossing. The target may have
+    /// deleted such a file, and cannot free its space while the file is open.
+    pub(super) fn close_crossed(&mut self) {
+        if std::mem::replace(&mut self.swept, self.names) != self.names {
+            let names = self.names;
+            self.close_where(|binding| binding.names != names && binding.last.is_some());
+        }
+    }
+
     /// Removes and returns the files that must be closed before the next change, at most
     /// [`BOUND_MAX`] of them.
     pub(super) fn take_closing(&mut self) -> Vec<FileId> {
@@ -149,14 +160,14 @@ impl BoundFiles {
         let mut times: Vec<u64> = self.files.values().filter_map(|binding| binding.last).collect();
         times.sort_unstable();
         let Some(limit) = times.get(BOUND_MAX / 4).copied() else { return };
-        let old: Vec<FileId> = self
-            .files
-            .iter()
-            .filter(|(_, binding)| binding.last.is_some_and(|last| last < limit))
-            .map(|(id, _)| *id)
-            .collect();
-        for id in old {
-            self.close(id);
-        }
+        self.close_where(|binding| binding.last.is_some_and(|last| last < limit));
+    }
+
+    fn close_where(&mut self, is_unwanted: impl Fn(&FileBinding) -> bool) {
+        let first = self.closing.len();
+        let unwanted = self.files.extract_if(|_, binding| is_unwanted(binding));
+        self.closing.extend(unwanted.map(|(id, _)| id));
+        // The order of a hash map differs between runs, and the simulator must be deterministic.
+        self.closing[first..].sort_unstable_by_key(|id| id.0);
     }
 }

@@ -202,6 +202,12 @@ impl ChangeEncoder {
         EncodedOperation { changes, payload, needs_resync: prefix.impossible }
     }
 
+    /// Closes the files whose binding a crossing has outdated. No request may be in progress,
+    /// because it could still rely on such a binding.
+    pub(super) fn close_crossed(&mut self) {
+        self.bound.close_crossed();
+    }
+
     /// Encodes the changes that close the files that are no longer used.
     pub(super) fn encode_closed(&mut self, bytes: &mut Vec<u8>) {
         for id in self.bound.take_closing() {

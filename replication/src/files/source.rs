@@ -180,6 +180,9 @@ impl FileSource {
     /// files. Call this regularly, because no further change may come to carry the list.
     pub fn take_closed(&mut self, machine: &ReplicationSource) -> Option<SourceInput> {
         machine.synchronised().filter(|_| !mutant::active(Mutant::FileClosedWithNextChange))?;
+        if machine.open() == 0 {
+            self.encoder.close_crossed();
+        }
         let mut changes = Vec::new();
         self.encoder.encode_closed(&mut changes);
         (!changes.is_empty()).then_some(SourceInput::FilesClosed(changes))
