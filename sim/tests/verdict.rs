@@ -199,6 +199,18 @@ fn a_failed_start_after_a_switchover_gives_the_verdict_not_running() {
 }
 
 #[test]
+fn a_start_that_fails_in_a_restart_is_remembered() {
+    let mut setup = mirror(Policy::Lease);
+    setup.restart_limit.on_start_failure = StartFailure::Failover;
+    let mut pair = TestCluster::judged(setup, &[]);
+    pair.become_pair();
+    pair.play("script = 'a', fault = 'start fails'\norder = 'a', do = 'restart'");
+    pair.play("expect = 'b PRIM Ready, a SECOND Ready', within = '2min'");
+    assert_eq!(pair.status(A).failed_script.as_deref(), Some("start_prim"));
+    assert_eq!(verdict(&pair, &[A, B]).protection, Protection::Unprotected);
+}
+
+#[test]
 fn a_failed_takeover_is_remembered_by_the_next_daemon() {
     let mut setup = mirror(Policy::Lease);
     setup.restart_limit.on_start_failure = StartFailure::Failover;

@@ -190,7 +190,8 @@ impl Mirror {
         let was_started = self.runner.record_writer.durable().started
             && self.runner.reason == StateReason::DaemonStarted;
         let is_promoting = matches!(self.mode, MirrorMode::Promoting { .. });
-        if let Some(script) = self.runner.halted.filter(|_| is_promoting) {
+        let is_starting = is_promoting || matches!(self.mode, MirrorMode::Restarting { .. });
+        if let Some(script) = self.runner.halted.filter(|_| is_starting) {
             self.takeover_failure.script = Some(script.to_owned());
             self.after_failure = FailureSequel::Nothing;
         }
