@@ -169,7 +169,7 @@ pub(super) fn shutdown(
     if let (Some(name), true) = (&args.module, places.is_empty()) {
         bail!("module \"{name}\" is not configured here");
     }
-    places.retain(|place| place.module.state != State::Stop);
+    places.retain(|place| !place.module.stays_stopped());
     let mut refused = String::new();
     for ModuleOnNode { target, module } in together::sorted(ModuleCommand::Shutdown, places) {
         let name = &module.name;

@@ -10,7 +10,7 @@ use havre_console::setup::evacuation::{
 };
 use havre_core::{
     config::module::BootPolicy,
-    status::{ModuleStatus, NodeStatus, State},
+    status::{ModuleStatus, NodeStatus},
 };
 use havre_runtime::{
     network::cluster::ClusterMembership, packages::ModuleFolders, terminal::print,
@@ -72,7 +72,7 @@ fn next_steps(target: &DaemonTarget, before: &NodeStatus) -> String {
             text += &format!(
                 "  {name} starts automatically after a reboot, because its boot setting is on\n"
             );
-        } else if module.state == State::Stop {
+        } else if module.stays_stopped() {
             text += &format!(
                 "  `start --all` also starts {name}, which was already stopped \
                 before the evacuation\n"

@@ -44,6 +44,9 @@ fn concerns(command: ModuleCommand, module: &ModuleStatus) -> bool {
     match command {
         ModuleCommand::Start => module.state == State::Stop || is_stopping(module),
         ModuleCommand::Swap => matches!(module.state, State::Prim | State::Alone),
+        ModuleCommand::Stop | ModuleCommand::ForceStop | ModuleCommand::Shutdown => {
+            !module.stays_stopped()
+        }
         _ => module.state != State::Stop,
     }
 }

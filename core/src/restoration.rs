@@ -150,9 +150,7 @@ pub struct RestoreSequence {
 
 /// Returns whether the module is stopped, and will not be started automatically.
 fn is_stopped(status: &ModuleStatus) -> bool {
-    status.state == State::Stop
-        && status.phase != Phase::Transient
-        && status.checks.restart_limit.retry_at.is_none()
+    status.stays_stopped() && status.phase != Phase::Transient
 }
 
 fn is_in_sync(status: &ModuleStatus) -> bool {

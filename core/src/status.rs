@@ -344,6 +344,12 @@ impl ModuleStatus {
     pub fn reason_code(&self) -> ReasonCode {
         self.reason_code.unwrap_or_else(|| older_daemons::reason_code(&self.reason.to_string()))
     }
+
+    /// Returns whether the module is stopped and has no retry pending. A module that awaits a
+    /// retry needs a stop command like a running one, or it starts again.
+    pub fn stays_stopped(&self) -> bool {
+        self.state == State::Stop && self.checks.restart_limit.retry_at.is_none()
+    }
 }
 
 /// The distribution of a farm's load, as this node sees it.

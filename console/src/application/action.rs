@@ -111,10 +111,17 @@ impl<'a> ActionOffer<'a> {
                 offer(ActionKind::CopyAgain, reserve);
             }
         }
+        let awaits_retry = |node: &str| {
+            let status = cluster_status.status(node, &module.name);
+            status.is_some_and(|status| status.checks.restart_limit.retry_at.is_some())
+        };
         for node in &module.members {
             let status = cluster_status.status(node, &module.name);
             if card::is_stopped(cluster_status, module, node) {
                 offer(ActionKind::Start, node);
+                if awaits_retry(node) {
+                    offer(ActionKind::Stop, node);
+                }
                 continue;
             }
             match status.and_then(|status| status.farm.as_ref()).map(|farm| farm.drain) {
@@ -131,6 +138,9 @@ impl<'a> ActionOffer<'a> {
         let at_rest =
             module.members.iter().all(|node| card::is_stopped(cluster_status, module, node));
         offer(if at_rest { ActionKind::StartAll } else { ActionKind::StopAll }, "");
+        if at_rest && module.members.iter().any(|node| awaits_retry(node)) {
+            offer(ActionKind::StopAll, "");
+        }
         all
     }
 

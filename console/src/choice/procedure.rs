@@ -227,7 +227,7 @@ impl<'a> Steps<'a> {
     }
 
     async fn stop(&self, node: &str) -> Result<(), ChoiceFailure> {
-        if self.status(node).await?.state != State::Stop {
+        if !self.status(node).await?.stays_stopped() {
             self.give(node, ModuleCommand::Stop).await?;
         }
         self.until(node, |own| own.state == State::Stop).await

@@ -120,7 +120,7 @@ impl ChangePlan {
                 // even settings that would end its wait.
                 let waits = (status.state, status.phase) == (State::Wait, Phase::NotReady);
                 let missed_a_change = own != Some(status.signature);
-                status.state != State::Stop && (self.needs_stop || waits || missed_a_change)
+                !status.stays_stopped() && (self.needs_stop || waits || missed_a_change)
             })
         });
         started

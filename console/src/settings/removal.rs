@@ -12,7 +12,7 @@ use axum::{
     response::{IntoResponse, Response},
     routing::{get, post},
 };
-use havre_core::{effect::ModuleCommand, status::State as ModuleState};
+use havre_core::effect::ModuleCommand;
 use havre_runtime::api::{
     client::{ClientError, escaped},
     routes::{Caller, RefusedRequest},
@@ -243,7 +243,7 @@ impl<'a> Removal<'a> {
         for node in &self.module.members {
             let client = console.client(node);
             let modules = client.status().await.map_err(RemovalFailure::on(node))?.node.modules;
-            if modules.iter().any(|one| one.name == *name && one.state != ModuleState::Stop) {
+            if modules.iter().any(|one| one.name == *name && !one.stays_stopped()) {
                 started.push(node.clone());
             }
             let installed = client.installed().await.map_err(RemovalFailure::on(node))?;

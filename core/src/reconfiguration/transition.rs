@@ -159,8 +159,8 @@ impl Reconfiguration {
                 self.stage_of(peer) >= LayoutStage::Parted
                     || !self.reachable(&newest).contains(&peer)
             });
-            is_stopped &= status.state == State::Stop || it.is_primary() && !it.leaves;
-            if status.state != State::Stop && it.may_stop(is_peer_parted || is_applied) {
+            is_stopped &= status.stays_stopped() || it.is_primary() && !it.leaves;
+            if !status.stays_stopped() && it.may_stop(is_peer_parted || is_applied) {
                 stopped.push(status.module);
                 out.push(ReconfigurationAction::Command(status.module, ModuleCommand::Shutdown));
             }

@@ -18,7 +18,6 @@ use crate::{
     ids::NodeId,
     machine::Out,
     mutant::{self, Mutant},
-    status::State,
     time::Instant,
     wire::reconfiguration::{LayoutStage, ReconfigurationMessage},
 };
@@ -227,7 +226,7 @@ impl AffectedModule<'_> {
             ));
         }
         if self.module.before.config.service.mode != ServiceMode::Mirror {
-            return (status.state != State::Stop).then(|| {
+            return (!status.stays_stopped()).then(|| {
                 format!("the nodes of the farm {module} would change; stop the farm first")
             });
         }

@@ -294,9 +294,10 @@ impl<'m> TriedSite<'m> {
         self.until("the module is still not running on both nodes: it did not recover", |site| {
             for node in NODES {
                 let remark = format!("{} needed `havre start`", MACHINES[node]);
-                let needs_start = site.servers.status(node, &site.module.name).is_some_and(|it| {
-                    it.state == State::Stop && it.checks.restart_limit.retry_at.is_none()
-                });
+                let needs_start = site
+                    .servers
+                    .status(node, &site.module.name)
+                    .is_some_and(|it| it.stays_stopped());
                 if !needs_start {
                     busy[node] = Instant::now();
                 } else if busy[node].elapsed() > rest {

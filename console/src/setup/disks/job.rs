@@ -20,7 +20,7 @@ use axum::{
     extract::{Path as Segment, State},
     routing::{get, post},
 };
-use havre_core::{effect::ModuleCommand, status::State as ModuleState};
+use havre_core::effect::ModuleCommand;
 use havre_runtime::{
     api::routes::{Caller, RefusedRequest},
     packages::{ConfiguredDisk, InstalledModule, ModuleFolders},
@@ -290,7 +290,7 @@ impl AdoptionJob {
         let (site, name) = (&self.site, &self.module.name);
         let attempt = || async {
             let all = start::statuses(site, name, &self.members).await?;
-            let Some((node, _)) = all.iter().find(|(_, it)| it.state != ModuleState::Stop) else {
+            let Some((node, _)) = all.iter().find(|(_, it)| !it.stays_stopped()) else {
                 return Ok(());
             };
             if all.iter().all(|(_, status)| status.lineage.current.is_none()) {

@@ -105,7 +105,8 @@ impl EvacuationSurvey {
             can_run_alone(node, there)?;
         }
         Ok(Some(match (module.state, module.phase) {
-            (State::Stop, _) => return Ok(None),
+            (State::Stop, _) if module.stays_stopped() => return Ok(None),
+            (State::Stop, _) => Departure::Stop,
             (State::Prim | State::Alone, Phase::Ready) => self.hand_over(module)?,
             (State::Up, Phase::Ready) => self.leave_farm(module)?,
             (State::Second | State::Wait, _) if primary.is_some() => Departure::Stop,
@@ -161,7 +162,7 @@ fn can_run_alone(node: &NodeStatus, module: &ModuleStatus) -> Result<(), Obstacl
 
 #[cfg(test)]
 mod tests {
-    use havre_core::{ids::Epoch, status::FarmStatus};
+    use havre_core::{ids::Epoch, status::FarmStatus, time::Instant};
     use havre_runtime::api::samples::node_status;
 
     use super::*;
@@ -192,6 +193,14 @@ mod tests {
     fn a_secondary_stays_while_its_primary_is_leaving() {
         assert_eq!(decided(&pair(State::Second, State::Prim)), Ok(Some(Departure::Stop)));
         assert_eq!(decided(&pair(State::Second, State::Wait)), Err(Obstacle::InTransition));
+    }
+
+    #[test]
+    fn a_module_that_awaits_a_retry_is_stopped() {
+        let mut survey = pair(State::Stop, State::Alone);
+        assert_eq!(decided(&survey), Ok(None));
+        survey.own.modules[0].checks.restart_limit.retry_at = Some(Instant::ZERO);
+        assert_eq!(decided(&survey), Ok(Some(Departure::Stop)));
     }
 
     #[test]

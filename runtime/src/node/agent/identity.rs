@@ -20,7 +20,6 @@ use havre_core::{
     event::{Event, EventKind},
     ids::{Incarnation, LinkId, NodeId},
     machine::Machine,
-    status::State,
     time::Instant,
     wire::message::Message,
 };
@@ -289,7 +288,7 @@ where
             return;
         }
         let modules = self.machine.observe(now).map(|status| status.modules).unwrap_or_default();
-        for status in modules.iter().filter(|status| status.state != State::Stop) {
+        for status in modules.iter().filter(|status| !status.stays_stopped()) {
             self.identity.stop_at = now + STOP_PAUSE;
             let request = self.next_request;
             self.next_request = request.next();

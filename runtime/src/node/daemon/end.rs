@@ -172,11 +172,7 @@ async fn serving<P: Platform>(
 /// called with each module's name before the module is stopped.
 async fn stop(inbox: &Inbox, left: &[ModuleId], explain: impl Fn(&str)) -> Vec<ModuleId> {
     let Ok(before) = inbox.status().await else { return Vec::new() };
-    // A module that awaits an automatic start must not start while the daemon exits.
-    let runs = |module: &&ModuleStatus| {
-        (module.state != State::Stop || module.checks.restart_limit.retry_at.is_some())
-            && !left.contains(&module.module)
-    };
+    let runs = |module: &&ModuleStatus| !module.stays_stopped() && !left.contains(&module.module);
     let running: Vec<ModuleId> = before.modules.iter().filter(runs).map(|m| m.module).collect();
     before.modules.iter().filter(runs).for_each(|module| explain(&module.name));
     for module in &running {
