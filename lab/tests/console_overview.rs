@@ -96,7 +96,8 @@ fn the_log_is_filtered_and_downloaded(site: &ConsoleSite, page: &Tab) {
     search("level", "warning");
     page.wait_until("/node=node2&level=warning&after=158\\d{10}&search/.test(location.search)");
     page.wait_for_text("heartbeats of node1 are lost");
-    assert_eq!(page.eval("one('[name=after]').value"), "2020-02-03T04:05:06");
+    // The script fills the field after the whole page has arrived.
+    page.wait_until("one('[name=after]').value == '2020-02-03T04:05:06'");
     let is_warning = |line: &str| line.contains(" | W | ") || line.contains(" | C | ");
     assert!(!download().is_empty() && download().lines().all(is_warning), "{}", download());
     page.inspect("4-log-filtered");
