@@ -26,9 +26,9 @@ use std::collections::{BTreeMap, VecDeque};
 
 use crate::{
     checks_record::{ChecksRecord, ChecksStatus},
-    effect::{Effect, ModuleCommand, Outcome, Record},
+    effect::{Answer, Effect, ModuleCommand, Outcome, Record},
     event::{Actor, Event, EventKind, ModuleAction},
-    ids::{CheckerId, ModuleId, OpId},
+    ids::{CheckerId, ModuleId, OpId, RequestId},
     machine::{Machine, Out, earliest},
     mutant::{self, Mutant},
     probe::Finding,
@@ -90,7 +90,9 @@ pub enum ChecksInput {
     /// The start script with this name has failed.
     StartFailed(&'static str),
     /// A command for the checks, from an administrator or a script.
-    Asked(crate::ids::RequestId, ChecksCommand),
+    Asked(RequestId, ChecksCommand),
+    /// The checks alone have carried out this request. It is accepted when their record is durable.
+    Fulfilled(RequestId),
 }
 
 /// An action that the checks request from the module.
@@ -139,6 +141,8 @@ pub struct Checks {
     /// The unfinished writes of `record` to disk. Each may have a call that must wait for that
     /// write.
     writes: VecDeque<(OpId, Option<ModuleCall>)>,
+    /// The requests whose replies wait for `writes`.
+    fulfilled: Vec<RequestId>,
     /// The running repair programs, each with the index of the checker that started it.
     handlers: BTreeMap<OpId, usize>,
     /// The recent repairs by repair programs, keyed by checker index.
@@ -190,6 +194,7 @@ impl Checks {
             restart_limit,
             record,
             writes: VecDeque::new(),
+            fulfilled: Vec::new(),
             handlers: BTreeMap::new(),
             tries: BTreeMap::new(),
             classes: RunningClasses::NONE,
@@ -457,6 +462,13 @@ impl Machine for Checks {
             }
             ChecksInput::StartFailed(script) => self.start_failed(now, script, out),
             ChecksInput::Asked(request, command) => self.asked(now, request, command, out),
+            ChecksInput::Fulfilled(request) => self.fulfilled.push(request),
+        }
+        if self.is_durable() {
+            for request in self.fulfilled.drain(..) {
+                let answer = Answer::Accepted;
+                out.push(ChecksOutput::Effect(Effect::Answer { request, answer }));
+            }
         }
         self.send_due_probes(now, out);
         self.evaluate(now, out);

@@ -18,7 +18,7 @@ pub mod watch;
 
 use crate::{
     config::{cluster::ClusterConfig, module::ServiceMode},
-    effect::{Answer, Effect, ModuleCommand, Outcome, SavedModule, VolumeEvent},
+    effect::{Effect, ModuleCommand, Outcome, SavedModule, VolumeEvent},
     filter::{FilterEvent, FilterTable},
     ids::{Incarnation, LinkId, ModuleId, NodeId, OpId, RequestId},
     machine::{Machine, Out, earliest},
@@ -324,7 +324,7 @@ impl Machine for Module {
                 let is_done = watch.only_cancels_retry(command);
                 watch.administered(now, command, kind, out);
                 if is_done {
-                    return out.push(Effect::Answer { request, answer: Answer::Accepted });
+                    return watch.fulfilled(now, request, kind, out);
                 }
             }
             ModuleInput::Heard {

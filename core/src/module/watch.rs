@@ -256,6 +256,17 @@ impl ModuleChecks {
         self.feed_checks(now, checks::ChecksInput::Administered(command), kind, out);
     }
 
+    /// Accepts a command that concerns only the checks, as soon as its effect is durable.
+    pub fn fulfilled(
+        &mut self,
+        now: Instant,
+        request: RequestId,
+        kind: &mut impl CheckedModule,
+        out: &mut Out<Effect>,
+    ) {
+        self.feed_checks(now, checks::ChecksInput::Fulfilled(request), kind, out);
+    }
+
     pub fn handle_timeout(
         &mut self,
         now: Instant,

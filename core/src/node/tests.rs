@@ -3,20 +3,29 @@
 use std::path::Path;
 
 use super::*;
-use crate::{config, wire::message::Claim};
+use crate::{
+    checks_record::ChecksRecord,
+    config,
+    effect::{ModuleCommand, Outcome},
+    wire::message::Claim,
+};
 
 const CLUSTER: &str = r#"<cluster><lans>
 <lan name="ab"><node name="a" addr="10.0.0.1"/><node name="b" addr="10.0.0.2"/></lan>
 <lan name="all"><node name="a" addr="10.1.0.1"/><node name="b" addr="10.1.0.2"/>
 <node name="c" addr="10.1.0.3"/><node name="d" addr="10.1.0.4"/></lan>
 </lans><witness addr="10.0.0.9"/></cluster>"#;
-const MODULE: &str = r#"<safe><service mode="mirror" quorum="lease">
+const MODULE: &str = r#"<safe><service mode="mirror" quorum="lease" maxloop_retry="5s">
 <heart><heartbeat name="ab"/></heart><user/></service></safe>"#;
 const M: ModuleId = ModuleId(1);
 const RUN: Incarnation = Incarnation(5);
 
 /// Returns node a, which mirrors module 1 with node b.
 fn node() -> Node {
+    node_with(SavedState::default())
+}
+
+fn node_with(saved: SavedState) -> Node {
     let file = Path::new("test.xml");
     let cluster = config::cluster::parse(file, CLUSTER).expect("the cluster is correct").value;
     let module = config::module::parse(file, MODULE, &cluster, &BTreeMap::new());
@@ -24,9 +33,24 @@ fn node() -> Node {
     let setup = ModuleSetup { name: "app".into(), signature: 7, config };
     let modules = BTreeMap::from([(M, setup)]);
     let mut node = Node::new(NodeConfig { cluster, node: NodeId(0), modules }, Rng::new(1));
-    let saved = SavedState::default();
-    node.handle(now(0), NodeInput::Booted { incarnation: RUN, saved }, &mut Out::new());
+    let mut out = Out::new();
+    node.handle(now(0), NodeInput::Booted { incarnation: RUN, saved }, &mut out);
+    complete(&mut node, out.drain().collect(), now(0));
     node
+}
+
+/// Reports that the effects have succeeded, and returns the effects that follow.
+fn complete(node: &mut Node, effects: Vec<Effect>, at: Instant) -> Vec<Effect> {
+    let mut out = Out::new();
+    for effect in effects {
+        if let Effect::Persist { op, .. }
+        | Effect::Address { op, .. }
+        | Effect::KillScripts { op, .. } = effect
+        {
+            node.handle(at, NodeInput::Completed { op, outcome: Outcome::Done }, &mut out);
+        }
+    }
+    out.drain().collect()
 }
 
 fn now(ms: u64) -> Instant {
@@ -80,4 +104,17 @@ fn a_mirror_ignores_heartbeats_and_claims_from_other_pairs() {
 
     receive_heartbeats(&mut node, NodeId(1), now(40));
     assert!(peer(&node).alive);
+}
+
+#[test]
+fn a_stop_that_only_cancels_a_retry_is_answered_when_it_is_durable() {
+    let checks = BTreeMap::from([(M, ChecksRecord { stopped: true, ..ChecksRecord::default() })]);
+    let mut node = node_with(SavedState { checks, ..SavedState::default() });
+    let (request, mut out) = (RequestId(1), Out::new());
+    let command = Command::Module { module: M, command: ModuleCommand::Stop };
+    node.handle(now(10), NodeInput::Asked { request, command }, &mut out);
+    let effects = Vec::from_iter(out.drain());
+    let accepted = Effect::Answer { request, answer: Answer::Accepted };
+    assert!(!effects.contains(&accepted), "a power cut would bring the retry back");
+    assert!(complete(&mut node, effects, now(20)).contains(&accepted));
 }
