@@ -88,7 +88,7 @@ impl Mirror {
             return self.begin(now, procedure::offer_data(before, generation), out);
         }
         if self.starts_for_failback() && from == State::Wait {
-            return self.stop_to(now, &StopGoal::Stop, true, out);
+            return self.end_failback(now, true, out);
         }
         (self.application, self.failback, self.after_failure) = (true, None, FailureSequel::Retry);
         let is_handed_over =

@@ -76,6 +76,7 @@ impl Mirror {
         let peer = || self.settings.peer_name.clone();
         let copy = self.runner.record_writer.durable().lineage.copy;
         match command {
+            ModuleCommand::Start if self.is_up_for_failback() => None,
             ModuleCommand::Start if started && self.mode.runs() => {
                 Some(CommandRefusal::Started(state, phase))
             }
@@ -160,6 +161,14 @@ impl Mirror {
             && self.leaving.take().is_some()
         {
             let text = "a start was requested, so the pending stop is cancelled".to_owned();
+            return self.notify(EventKind::Message(text), out);
+        }
+        let starts_later = command == ModuleCommand::Start && self.is_up_for_failback();
+        if let Some(failback) = self.failback.as_mut().filter(|_| starts_later || stops) {
+            failback.is_start_requested = starts_later;
+        }
+        if starts_later {
+            let text = "the module will be started when its failback has ended".to_owned();
             return self.notify(EventKind::Message(text), out);
         }
         if matches!(command, ModuleCommand::Stop | ModuleCommand::ForceStop) {

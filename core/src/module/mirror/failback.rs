@@ -74,12 +74,18 @@ pub(super) struct Failback {
     pub(super) then: StopGoal,
     /// When the failback began.
     since: Instant,
+    /// Whether an administrator has started the module since, so that it must not stay in STOP.
+    pub(super) is_start_requested: bool,
 }
 
 impl Failback {
+    const fn new(then: StopGoal, since: Instant) -> Self {
+        Self { then, since, is_start_requested: false }
+    }
+
     /// Creates a pending failback that ends in STOP.
     pub(super) fn owed(since: Instant) -> Self {
-        Self { then: StopGoal::Stop, since }
+        Self::new(StopGoal::Stop, since)
     }
 }
 
@@ -128,7 +134,7 @@ impl Mirror {
             }
             _ => return false,
         };
-        let failback = Failback { then: then.clone(), since: now };
+        let failback = Failback::new(then.clone(), now);
         if !self.can_fail_back() {
             let owed = (start_failed || detected) && *then == StopGoal::Stop;
             self.failback = owed.then_some(failback);
@@ -169,6 +175,35 @@ impl Mirror {
         self.failback.as_ref().is_some_and(|failback| failback.then == StopGoal::Stop)
     }
 
+    /// Returns whether this node is up only for a failback, and would go to STOP afterwards.
+    pub(super) fn is_up_for_failback(&self) -> bool {
+        use MirrorMode::{Acquiring, FailingBack, Promoting, Starting, Waiting};
+        self.starts_for_failback()
+            && self.runner.pending.is_none()
+            && matches!(
+                self.mode,
+                Starting | Waiting(_) | Acquiring { .. } | Promoting { .. } | FailingBack { .. }
+            )
+    }
+
+    /// Stops the module after a failback. If `is_owed`, the failback stays pending.
+    pub(super) fn end_failback(
+        &mut self,
+        now: Instant,
+        is_owed: bool,
+        out: &mut Out<MirrorAction>,
+    ) {
+        let Some(Failback { mut then, is_start_requested, .. }) = self.failback.clone() else {
+            return;
+        };
+        self.failback.take_if(|_| !is_owed);
+        if is_start_requested {
+            self.cancel_failback(&Actor::Administrator);
+            then = StopGoal::StartAgain;
+        }
+        self.stop_to(now, &then, true, out);
+    }
+
     pub(super) fn begin_failback(
         &mut self,
         now: Instant,
@@ -204,7 +239,7 @@ impl Mirror {
     /// resynchronise the peer, even though it cannot add the virtual IP address.
     pub(super) fn offers_data(&mut self, now: Instant, then: StopGoal) {
         if self.failback.is_none() && self.can_fail_back() && self.peer_waits_for_data() {
-            self.failback = Some(Failback { then, since: now });
+            self.failback = Some(Failback::new(then, now));
         }
     }
 
@@ -227,13 +262,11 @@ impl Mirror {
                 let tries_again = failback.then != StopGoal::Stop || self.settings.retries;
                 let stuck = now.since(moved) >= STUCK_LIMIT && tries_again;
                 if link == SecondaryProgress::InSync || stuck || !self.peer_is_started() {
-                    let then = failback.then.clone();
                     // If the peer was lost in the meantime, the failback stays pending until the
                     // peer returns.
-                    let owed = !self.peer_is_started() && then == StopGoal::Stop;
-                    self.failback = self.failback.take().filter(|_| owed);
+                    let is_owed = !self.peer_is_started() && failback.then == StopGoal::Stop;
                     self.hands_back = link == SecondaryProgress::InSync;
-                    self.stop_to(now, &then, true, out);
+                    self.end_failback(now, is_owed, out);
                 }
             }
             MirrorMode::Joining | MirrorMode::Primary { .. } => self.failback = None,

@@ -86,8 +86,7 @@ impl Mirror {
             Decision::Follow { .. }
                 if self.starts_for_failback() && self.runner.pending.is_none() =>
             {
-                self.failback = None;
-                self.stop_to(now, &StopGoal::Stop, true, out);
+                self.end_failback(now, false, out);
             }
             Decision::Follow { generation, quarantine_as } => {
                 self.join(now, generation, quarantine_as, out);
