@@ -105,7 +105,8 @@ impl Verdict {
             .collect();
         current.sort_by_key(|statement| (statement.age, statement.status.node));
         // Several modules may have the same name, for example light modules or the mirrors of
-        // different pairs of nodes. The worst of their verdicts is returned.
+        // different pairs of nodes. The worst of their verdicts is returned. A light module is
+        // installed on every node, so it counts only where an administrator has started it.
         let reports = current.iter().filter_map(|statement| Report::of(module, *statement));
         let groups: BTreeSet<_> =
             reports.map(|report| (report.members(), report.module.farm.is_some())).collect();
@@ -115,9 +116,11 @@ impl Verdict {
                 [one, other] if !is_farm => mirror::judge([one, other]),
                 _ => farm::judge(&members),
             };
-            Self { advice: advice::gather(&verdict, &members), ..verdict }
+            let counts = members.len() > 1 || verdict.cause != VerdictCause::AllStopped;
+            (counts, Self { advice: advice::gather(&verdict, &members), ..verdict })
         });
-        let worst = verdicts.max_by_key(|verdict| verdict.protection);
+        let worst = verdicts.max_by_key(|(counts, verdict)| (*counts, verdict.protection));
+        let worst = worst.map(|(_, verdict)| verdict);
         worst.unwrap_or_else(|| Self::new(Protection::Unknown, VerdictCause::NobodyAnswers, &[]))
     }
 

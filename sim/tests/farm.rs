@@ -22,7 +22,7 @@ use havre_sim::{
 
 use crate::{
     cluster::{A, B, TestCluster, mirror},
-    verdict::verdict,
+    verdict::{judged, verdict},
 };
 
 const C: HostId = HostId::node(2);
@@ -44,6 +44,22 @@ fn up(setup: ClusterSetup) -> TestCluster {
         "#,
     );
     w
+}
+
+#[test]
+fn a_light_module_runs_although_it_is_stopped_on_another_node() {
+    let mut w = up(farm(2));
+    w.play("order = 'b', do = 'stop'\nexpect = 'b STOP NotReady', within = '5s'");
+    let as_light = |host| {
+        let mut status = w.node_status(host).expect("the daemon runs");
+        let (node, module) = (status.node, &mut status.modules[0]);
+        module.peers.clear();
+        module.farm.as_mut().expect("it is a farm").members.retain(|it| it.node == node);
+        (status, 0, 0)
+    };
+    let verdict = judged(&[as_light(A), as_light(B)]);
+    assert_eq!((verdict.cause, verdict.serving.len()), (VerdictCause::SingleServer, 1));
+    assert_eq!(judged(&[as_light(B)]).cause, VerdictCause::AllStopped);
 }
 
 /// Creates a farm of two nodes, in which the first node is UP and the second node is powered off.

@@ -34,7 +34,7 @@ fn status_of(cluster: &TestCluster, host: HostId) -> NodeStatus {
 /// Computes the verdict. Also checks that another node would compute the same verdict. For that
 /// check, the statuses are reversed and sent through JSON and back.
 #[track_caller]
-fn judged(all: &[AgedStatus]) -> Verdict {
+pub(crate) fn judged(all: &[AgedStatus]) -> Verdict {
     let of = |all: &[AgedStatus]| {
         let statements = all.iter().map(|(status, steady, age)| NodeStatement {
             status,
