@@ -201,7 +201,11 @@ fn a_killed_watchdog_and_descriptor_store_are_replaced_so_that_a_restart_is_stil
     let daemon = fixture.pair.cluster.daemon_pid(0).expect("the daemon runs");
     for command in ["guard", "holder"] {
         let old = helper_of(daemon, command).expect("the daemon has started it");
-        let killed = Command::new("sh").args(["-c", "kill -9 $0", &old]).status();
+        // For three seconds, a folder takes the place of the store's socket.
+        let script = r#"socket=$(tr '\0' '\n' </proc/$0/cmdline | sed -n 3p)
+            [ $1 = guard ] || { rm $socket && mkdir $socket; } || exit; kill -9 $0
+            [ $1 = guard ] || { sleep 3; rmdir $socket; }"#;
+        let killed = Command::new("sh").args(["-c", script, &old, command]).status();
         assert!(killed.is_ok_and(|status| status.success()));
         let is_replaced = || helper_of(daemon, command).is_some_and(|new| new != old);
         assert!(comes_true(is_replaced), "{command} is not started again");

@@ -16,7 +16,7 @@ pub trait DescriptorKeeper: Send {
     /// Flushes the queued calls to the store. This is called about a second after a change.
     fn settle(&mut self);
 
-    /// Returns whether the store has exited.
+    /// Returns whether no store keeps the descriptors.
     fn is_gone(&self) -> bool {
         false
     }
@@ -45,4 +45,8 @@ impl DescriptorKeeper for NoKeeper {
     fn release(&mut self, _: u64) {}
 
     fn settle(&mut self) {}
+
+    fn is_gone(&self) -> bool {
+        true
+    }
 }

@@ -125,7 +125,7 @@ pub(super) struct SourceDataPath {
     /// When to apply the modification times that the FUSE sessions have deferred. `None` if nothing
     /// has happened since they were last applied.
     settle_at: Option<Instant>,
-    store_checked_at: Instant,
+    store_check: mounts::StoreCheck,
     settings: VolumeSettings,
     /// The indices of the mounts that have disappeared.
     gone: Vec<usize>,
@@ -188,7 +188,7 @@ impl SourceDataPath {
                     peer: TargetConnection::new(settings.link()),
                     cork: StreamCork::default(),
                     settle_at: Some(clock::now() + SETTLE_PERIOD),
-                    store_checked_at: clock::now(),
+                    store_check: mounts::StoreCheck::default(),
                     settings: settings.clone(),
                     gone: Vec::new(),
                 }

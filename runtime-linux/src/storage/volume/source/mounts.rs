@@ -1,7 +1,7 @@
 //! Detects when another process unmounts, aborts or remounts the mounts of a source, and when
 //! their descriptor store exits.
 
-use std::{path::Path, time::Duration};
+use std::{ops::RangeInclusive, path::Path, time::Duration};
 
 use havre_core::{effect::VolumeEvent, time::Instant};
 
@@ -11,24 +11,38 @@ use crate::{
     storage::volume::{mounting, target::duty, ways},
 };
 
-/// The shortest interval between two checks that the descriptor store still runs.
-const STORE_CHECK_PERIOD: Duration = Duration::from_secs(1);
+/// The interval between two checks that the descriptor store keeps the mounts. It doubles after each
+/// failed attempt to hand them over, because such an attempt can pause the application.
+const STORE_CHECK_PERIOD: RangeInclusive<Duration> =
+    Duration::from_secs(1)..=Duration::from_mins(10);
+
+/// The time of the next check of the descriptor store, and the pause before it.
+#[derive(Debug, Default)]
+pub(super) struct StoreCheck {
+    next: Instant,
+    pause: Duration,
+}
 
 impl SourceDataPath {
     /// Replaces a descriptor store that has exited, so that the next restart of the daemon is only
     /// a pause. The probes of the data path bring this call about on an idle source too.
     pub(super) fn check_descriptor_store(&mut self, now: Instant) {
-        if now < self.store_checked_at + STORE_CHECK_PERIOD || self.closing.is_some() {
+        let is_needed = self.closing.is_none() && self.settings.descriptor_store.is_some();
+        if now < self.store_check.next || !is_needed {
             return;
         }
-        self.store_checked_at = now;
+        let mut has_failed = false;
         for (session, directory) in self.sessions.iter_mut().zip(&self.directories) {
             // The store also lets go of a mount that the watchdog has aborted.
-            if session.has_lost_keeper() && !session.has_ended() {
-                tracing::warn!("the descriptor store has exited, and is started again");
+            if !has_failed && session.has_lost_keeper() && !session.has_ended() {
+                tracing::warn!("no descriptor store keeps a mount, so it is handed over again");
                 mounting::hold(&self.settings, directory, session);
+                has_failed = session.has_lost_keeper();
             }
         }
+        let pause = if has_failed { self.store_check.pause * 2 } else { Duration::ZERO };
+        let pause = pause.clamp(*STORE_CHECK_PERIOD.start(), *STORE_CHECK_PERIOD.end());
+        self.store_check = StoreCheck { next: now + pause, pause };
     }
 
     /// Checks that each directory is still mounted and writable. After `umount --lazy`, open files
