@@ -21,7 +21,7 @@ pub const fn global(root: u8, id: FileId) -> FileId {
 }
 
 /// Returns the replicated directory of a file's id in the stream.
-pub(super) const fn root_of(id: FileId) -> u8 {
+pub const fn root_of(id: FileId) -> u8 {
     (id.0 >> ROOT_SHIFT) as u8
 }
 

@@ -12,6 +12,7 @@
 //! So is a label that is removed later, if the directory still matches its [`outline`].
 
 use std::{
+    collections::BTreeMap,
     fs::File,
     io,
     os::unix::fs::FileExt as _,
@@ -22,7 +23,10 @@ use std::{
 
 use havre_core::{
     config::module::ReplicatedConfig,
-    replication::label::{CopyIdentity, LabelFileId},
+    replication::{
+        label::{CopyIdentity, LabelFileId},
+        record::FileTime,
+    },
     rng::Rng,
 };
 use havre_replication::{
@@ -83,6 +87,8 @@ pub(super) struct CopyLabels {
     path: PathBuf,
     /// The label files, which stay open while a data path runs.
     open: Vec<OpenLabel>,
+    /// When each directory was last written to, for its outline.
+    last_writes: BTreeMap<PathBuf, FileTime>,
     checked: Instant,
     written: Option<Instant>,
     due: Option<Instant>,
@@ -110,6 +116,7 @@ impl CopyLabels {
             read_error,
             path,
             open: Vec::new(),
+            last_writes: BTreeMap::new(),
             checked: Instant::now(),
             written: None,
             due: None,
@@ -201,6 +208,8 @@ impl CopyLabels {
     /// anything is mounted over the directories. Set `is_new_copy` if the directories hold, or will
     /// hold, a different copy than before. That copy gets a new name.
     pub(super) fn begin(&mut self, directories: &[ReplicatedConfig], is_new_copy: bool) {
+        self.take_outlines();
+        self.last_writes.retain(|_, _| !is_new_copy);
         self.open.clear();
         self.notes.end();
         for ReplicatedConfig { dir, .. } in directories {

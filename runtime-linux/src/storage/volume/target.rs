@@ -17,6 +17,7 @@ use havre_core::{
     replication::{
         StoreFailure,
         intent::DirtyRegionId,
+        record::FileTime,
         stream::{ItemKey, StreamElement, ToSource, ToTarget, split_frame},
         target::{ReplicationTarget, TargetConfig, TargetInput, TargetState},
     },
@@ -97,6 +98,8 @@ pub(super) struct TargetDataPath {
     direct: DirectWriter<ReceivedWrite>,
     /// Why a write failed after it had been reported as applied. No later sync may succeed.
     lost_write: Option<StoreFailure>,
+    /// When a write of the application was last applied to each directory.
+    pub(super) last_writes: Vec<Option<FileTime>>,
     /// Input buffers that direct writes no longer use.
     spare_inputs: Vec<BytesMut>,
     ring: FlushRing,
@@ -173,6 +176,7 @@ impl TargetDataPath {
             waiting: VecDeque::new(),
             direct,
             lost_write: None,
+            last_writes: vec![None; settings.rfs.directories.len()],
             spare_inputs: Vec::new(),
             ring,
             flushes: 0,

@@ -1,7 +1,7 @@
 //! Recognises a directory from which root has removed the label, and nothing else, while the module
 //! was stopped. Such a directory would otherwise count as replaced.
 //!
-//! When a source stops, it stores an *outline* of each directory in the state directory. Each of
+//! When a data path stops, it stores an *outline* of each directory in the state directory. Each of
 //! these conditions excludes one other explanation for a missing label:
 //!
 //! | condition | excludes |
@@ -42,6 +42,8 @@ const TOP_LEVEL_BYTES_MAX: u64 = 512 << 10;
 
 #[derive(Debug, Serialize, Deserialize)]
 struct DirectoryOutline {
+    #[serde(default)]
+    path: PathBuf,
     /// The digest of the notes, and of the directory's path, origin and names.
     digest: [u8; 32],
     last_write: FileTime,
@@ -49,18 +51,31 @@ struct DirectoryOutline {
 }
 
 impl CopyLabels {
-    /// Stores the outlines. Call this after [`end`](Self::end). `last_writes` says when the
-    /// application last wrote to each directory, if it has done so in this run.
-    pub(in crate::storage::volume) fn outline(
-        &self,
+    /// Takes the times of the last writes from the stored outlines. The outlines are removed, because
+    /// these times would be too early after a crash.
+    pub(super) fn take_outlines(&mut self) {
+        let outlines = self.outlines().unwrap_or_default();
+        self.last_writes.extend(outlines.into_iter().map(|it| (it.path, it.last_write)));
+        // A file that stays no longer matches the notes.
+        let _ = fs::remove_file(self.outlines_path());
+    }
+
+    /// Notes when a role last wrote to each directory, if it has done so.
+    pub(in crate::storage::volume) fn note_writes(
+        &mut self,
         directories: &[ReplicatedConfig],
         last_writes: &[Option<FileTime>],
-        stopped: FileTime,
     ) {
-        let outlines = directories.iter().zip(last_writes).filter_map(|(config, last_write)| {
-            let last_write = (*last_write)?;
-            let digest = self.digest(&config.dir, &root_handle(&config.dir).ok()?).ok()?;
-            Some(DirectoryOutline { digest, last_write, stopped })
+        let all = directories.iter().zip(last_writes);
+        self.last_writes.extend(all.filter_map(|(it, time)| Some((it.dir.clone(), (*time)?))));
+    }
+
+    /// Stores the outlines. Call this after [`end`](Self::end).
+    pub(in crate::storage::volume) fn outline(&mut self, stopped: FileTime) {
+        let last_writes = std::mem::take(&mut self.last_writes);
+        let outlines = last_writes.into_iter().filter_map(|(path, last_write)| {
+            let digest = self.digest(&path, &root_handle(&path).ok()?).ok()?;
+            Some(DirectoryOutline { path, digest, last_write, stopped })
         });
         let text = serde_json::to_vec(&Vec::from_iter(outlines)).expect("these types have no map");
         // The file is not synced, because without it the directory merely counts as replaced.
@@ -72,9 +87,7 @@ impl CopyLabels {
     /// Returns whether it is proved that the directory has lost nothing but its label.
     pub(super) fn matches_outline(&self, dir: &Path, root: &Handle) -> bool {
         let find = || {
-            let text = fs::read(self.outlines_path()).ok()?;
-            let outlines: Vec<DirectoryOutline> = serde_json::from_slice(&text).ok()?;
-            let digest = self.digest(dir, root).ok()?;
+            let (outlines, digest) = (self.outlines()?, self.digest(dir, root).ok()?);
             outlines.into_iter().find(|outline| outline.digest == digest)
         };
         let places = ReplicatedDirectories::new([(Arc::clone(root), ExcludedEntries::default())]);
@@ -88,6 +101,10 @@ impl CopyLabels {
                 && !has_changed_since(stopped)
                 && has_changed_since(FileTime { seconds, ..last_write })
         })
+    }
+
+    fn outlines(&self) -> Option<Vec<DirectoryOutline>> {
+        serde_json::from_slice(&fs::read(self.outlines_path()).ok()?).ok()
     }
 
     fn outlines_path(&self) -> PathBuf {
@@ -121,13 +138,15 @@ mod tests {
     fn a_directory_that_lacks_the_last_writes_or_has_run_again_does_not_match() {
         let (state, data) = (tempdir().expect("tempdir"), tempdir().expect("tempdir"));
         let (notes, waker) = (state.path().join("m1.labels"), Waker::new().expect("a waker"));
-        let labels = CopyLabels::at(notes.clone(), Rng::new(1), &Arc::new(waker));
+        let mut labels = CopyLabels::at(notes.clone(), Rng::new(1), &Arc::new(waker));
         let directories = [ReplicatedConfig { dir: data.path().into(), ..Default::default() }];
         fs::write(&notes, "first run").and(fs::write(data.path().join("f"), "1")).expect("write");
         let (root, now) = (root_handle(data.path()).expect("open"), KnownCopyState::now());
-        labels.outline(&directories, &[Some(FileTime { seconds: now.seconds + 60, ..now })], now);
+        labels.note_writes(&directories, &[Some(FileTime { seconds: now.seconds + 60, ..now })]);
+        labels.outline(now);
         assert!(!labels.matches_outline(data.path(), &root), "the disk is an older snapshot");
-        labels.outline(&directories, &[Some(now)], now);
+        labels.note_writes(&directories, &[Some(now)]);
+        labels.outline(now);
         assert!(labels.matches_outline(data.path(), &root));
         fs::write(&notes, "second run").expect("write");
         assert!(!labels.matches_outline(data.path(), &root));

@@ -11,12 +11,17 @@ use bytes::BytesMut;
 use havre_core::replication::{
     StoreFailure, record::FileId, stream::StreamElement, target::TargetInput,
 };
-use havre_replication::{driver::TargetDriver as _, files::target::ElementFailure, fs::Handle};
+use havre_replication::{
+    driver::TargetDriver as _,
+    files::{bindings::root_of, target::ElementFailure},
+    fs::Handle,
+};
 
 use super::{TargetDataPath, WaitingElement};
 use crate::storage::volume::{
     direct::{DirectOutcome, OwnedWrite},
     fs::descriptor,
+    offline_changes::KnownCopyState,
     usable,
 };
 
@@ -59,7 +64,10 @@ impl TargetDataPath {
         }
         let write = self.files.plain_write(element);
         let admission = match &write {
-            Some((_, file, offset)) => {
+            Some((id, file, offset)) => {
+                if let Some(time) = self.last_writes.get_mut(usize::from(root_of(*id))) {
+                    *time = Some(KnownCopyState::present());
+                }
                 self.direct.admit(descriptor(&**file).as_fd(), *offset, bytes)
             }
             None => {

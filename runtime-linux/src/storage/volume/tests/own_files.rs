@@ -117,6 +117,22 @@ fn a_stopped_directory_is_still_known_if_it_has_lost_only_the_folder() {
 }
 
 #[test]
+fn a_secondary_and_a_node_that_was_idle_in_its_last_run_may_lose_the_folder_too() {
+    need::root();
+    let mut pair = Pair::running(BarrierAcknowledgement::Durable, WriteMode::Back);
+    write_synced(&pair.source.path("f"), b"written");
+    pair.source.ask_ok(VolumeRequest::Close { clean: true });
+    pair.target.ask_ok(VolumeRequest::Close { clean: false });
+    pair.serve();
+    pair.source.ask_ok(VolumeRequest::Close { clean: true });
+    let findings = [&mut pair.source, &mut pair.target].map(|node| {
+        fs::remove_dir_all(node.path(".havre")).expect("remove");
+        node.ask(VolumeRequest::Prepare)
+    });
+    assert_eq!(findings, [Outcome::Done, Outcome::Done]);
+}
+
+#[test]
 fn the_owner_cannot_redirect_a_staging_folder_or_the_directory_itself() {
     let (pair, outside) = (stopped(), tempdir().expect("tempdir"));
     let (dir, place) = (&pair.source.dir, outside.path().display());

@@ -34,14 +34,10 @@ impl VolumeThread {
     pub(super) fn leave(&mut self) {
         let served = !matches!(self.roles.role, DataPathRole::Idle);
         let until = served.then(KnownCopyState::now);
-        let last_writes = match &self.roles.role {
-            DataPathRole::Source(source) => Some(source.last_writes.clone()),
-            _ => None,
-        };
         self.become_idle();
         self.labels.end();
-        if let Some((last_writes, until)) = last_writes.zip(until) {
-            self.labels.outline(&self.settings.rfs.directories, &last_writes, until);
+        if let Some(until) = until {
+            self.labels.outline(until);
         }
         if served {
             self.probed.uncovered();
@@ -63,11 +59,13 @@ impl VolumeThread {
 
     /// Stops the current role and takes back its dirty set.
     fn become_idle(&mut self) {
-        match std::mem::take(&mut self.roles.role) {
-            DataPathRole::Idle => {}
-            DataPathRole::Source(source) => self.table = Some(source.end(&self.settings)),
-            DataPathRole::Target(target) => self.table = Some(target.end()),
-        }
+        let (last_writes, table) = match std::mem::take(&mut self.roles.role) {
+            DataPathRole::Idle => return,
+            DataPathRole::Source(it) => (it.last_writes.clone(), it.end(&self.settings)),
+            DataPathRole::Target(it) => (it.last_writes.clone(), it.end()),
+        };
+        self.labels.note_writes(&self.settings.rfs.directories, &last_writes);
+        self.table = Some(table);
     }
 
     fn take_table(&mut self) -> Result<DirtySet, VolumeError> {
