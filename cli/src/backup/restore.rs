@@ -41,6 +41,9 @@ use super::{
 use crate::block_on;
 
 const POLL: Duration = Duration::from_millis(100);
+/// How often a point is unpacked if another program keeps deleting the unpacked files.
+const UNPACKINGS_MAX: u32 = 3;
+const INCOMPLETE: &str = "the data to restore are incomplete";
 const CANNOT_SAVE: &str = "the present data cannot be saved; --no-save restores without that";
 
 pub(super) struct ModuleRestore<'a> {
@@ -134,6 +137,7 @@ impl ModuleRestore<'_> {
         if self.point.is_none() {
             let time = shown_time(data.frozen_time()?);
             step(format!("The frozen copy was completed at {time} UTC."));
+            data.check_frozen_copy().context(INCOMPLETE)?;
         }
         if let Some(restic) = self.restic {
             let locks = module.locks_of(restic.repository)?;
@@ -174,19 +178,26 @@ impl ModuleRestore<'_> {
 
     /// Unpacks the point, if there is one. Returns the data to restore, which are whole.
     fn source(&self, data: &BackedUpData<'_>) -> Result<RestoreSource> {
-        let mut source = RestoreSource::FrozenCopy;
-        if let Some((restic, point)) = self.restic.zip(self.point) {
-            let (id, time) = (point.short_id(), point.time());
+        let Some((restic, point)) = self.restic.zip(self.point) else {
+            data.check_source(&RestoreSource::FrozenCopy).context(INCOMPLETE)?;
+            return Ok(RestoreSource::FrozenCopy);
+        };
+        let (id, time, mut attempts) = (point.short_id(), point.time(), 0);
+        let source = RestoreSource::Staging(count_entries(restic, point)?);
+        loop {
             step(format!("The point {id} of {time} UTC is being unpacked."));
-            for (directory, staging) in
-                data.directories.iter().zip(data.prepare_staging(point.bytes)?)
-            {
+            let folders = data.prepare_staging(point.bytes)?;
+            for (directory, staging) in data.directories.iter().zip(folders) {
                 unpack(restic, point, directory, &staging)?;
             }
-            source = RestoreSource::Staging(count_entries(restic, point)?);
+            attempts += 1;
+            match data.check_source(&source).context(INCOMPLETE) {
+                Err(_) if attempts < UNPACKINGS_MAX => {
+                    step("Another program has deleted unpacked files.".to_owned());
+                }
+                result => return result.map(|()| source),
+            }
         }
-        data.check_source(&source).context("the data to restore are incomplete")?;
-        Ok(source)
     }
 
     pub(super) fn resume(&self) -> Result<()> {

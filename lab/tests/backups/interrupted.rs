@@ -76,7 +76,7 @@ fn a_restore_never_takes_damaged_data_for_the_point() {
     let site = site_with_changed_files(Disks::Directories);
     // A job of root's deletes old files. It reaches `.havre`, because the module is stopped.
     let cleaner = format!(
-        "cd {}; until find .havre/restore -name z ! -newer a -print -delete | grep z; do :; done",
+        "until find {0}/.havre/restore -name z ! -newer {0}/a -print -delete | grep z; do :; done",
         site.data.display()
     );
     let mut shell = Command::new("timeout");
@@ -84,13 +84,13 @@ fn a_restore_never_takes_damaged_data_for_the_point() {
     assert_eq!(site.frozen(0, "cat z"), Ok("new\n".to_owned()));
     site.does(0, "-H * stop");
     site.does(0, "-H * waitstop");
-    let mut cleaner = site.pair.cluster.spawn(0, &mut shell).expect("a shell");
-    site.refuses(0, "backup restore --point latest --no-save --yes", "nothing was restored");
-    assert!(cleaner.wait().expect("it ends").success());
     site.shell(0, "rm .havre/frozen/data/z");
-    site.refuses(0, "backup restore --frozen --no-save --yes", "has changed the frozen copy");
-    assert_eq!(site.shell(0, "cat a z"), "new\nnew\n");
+    site.does(0, "-H * start");
+    site.pair.wait_until_whole(LIMIT).expect("both serve");
+    site.refuses_at_once(0, "backup restore --frozen --no-save --yes", "changed the frozen copy");
+    let mut cleaner = site.pair.cluster.spawn(0, &mut shell).expect("a shell");
     site.does(0, "backup restore --point latest --no-save --yes");
+    assert!(cleaner.wait().expect("it ends").success());
     assert_eq!(site.shell(0, "cat a z"), "old\nold\n");
 }
 

@@ -206,6 +206,11 @@ impl BackedUpData<'_> {
         self.directories.iter().try_for_each(|it| source.check(it, &*root_handle(it)?))
     }
 
+    /// Fails if another program has damaged the frozen copy. The module may be running.
+    pub fn check_frozen_copy(&self) -> Result<()> {
+        uncovered(&self.directories, || Ok(self.check_source(&RestoreSource::FrozenCopy)?))
+    }
+
     /// Replaces the live data. The module must be stopped.
     pub fn restore(&self, source: &RestoreSource, progress: CopyProgress<'_>) -> Result<()> {
         let top = self.top().as_bytes();
