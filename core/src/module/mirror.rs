@@ -477,7 +477,8 @@ impl Mirror {
             self.notify(EventKind::RemoteChanged { to: None }, out);
         }
         match self.mode {
-            MirrorMode::Primary { .. }
+            MirrorMode::Promoting { .. }
+            | MirrorMode::Primary { .. }
             | MirrorMode::Restarting { .. }
             | MirrorMode::FailingBack { .. }
             | MirrorMode::Stopping { .. } => {
@@ -502,9 +503,10 @@ impl Mirror {
         match self.mode {
             MirrorMode::Waiting(_) => self.evaluate(now, out),
             MirrorMode::Acquiring { .. } => self.reconsider_acquiring(now, out),
-            MirrorMode::Promoting { .. } => self.reconsider_promoting(now, out),
+            MirrorMode::Promoting { link: None, .. } => self.reconsider_promoting(now, out),
             MirrorMode::Resuming { .. } => self.resume(now, out),
-            MirrorMode::Primary { .. }
+            MirrorMode::Promoting { .. }
+            | MirrorMode::Primary { .. }
             | MirrorMode::Restarting { .. }
             | MirrorMode::FailingBack { .. } => self.secondary_heard(now, out),
             MirrorMode::Secondary { .. } => {

@@ -2,7 +2,7 @@
 //! permission to run the application. When the lease is granted, the node starts the application.
 
 use super::{
-    Mirror, MirrorAction, MirrorMode, RoleSearch,
+    Mirror, MirrorAction, MirrorMode, RoleSearch, SecondaryProgress,
     edition::RESTORED,
     failback::{FailureSequel, PromotionStage},
     health::AwaitedProof,
@@ -83,7 +83,7 @@ impl Mirror {
             Actor::Administrator => StateReason::Commanded,
             _ => StateReason::UpToDate,
         };
-        self.transition(now, MirrorMode::Promoting { from }, reason, out);
+        self.transition(now, MirrorMode::Promoting { from, link: None }, reason, out);
         if self.failback.is_some() && from == State::Wait && self.peer_is_available() {
             return self.begin(now, procedure::offer_data(before, generation), out);
         }
@@ -271,8 +271,11 @@ impl Mirror {
         // Probe the disks again before a resync overwrites the secondary's copy, because a local
         // disk may have failed while the application was starting.
         self.storage.demand_proof();
-        let link = self.need_generation(now);
+        let link = self.mode.source_link().unwrap_or_else(|| self.need_generation(now));
         self.transition(now, MirrorMode::Primary { link }, reason, out);
+        if link == SecondaryProgress::InSync {
+            self.notice(now, procedure::peer_changed(true), out);
+        }
         self.secondary_heard(now, out);
     }
 }

@@ -338,6 +338,7 @@ impl Mirror {
         let parting = match self.mode {
             MirrorMode::Primary { link }
             | MirrorMode::Restarting { link }
+            | MirrorMode::Promoting { link: Some(link), .. }
             | MirrorMode::FailingBack { link } => {
                 let hands_over = clean && self.settings.procedure_options.replicated;
                 hands_over.then_some(StoppingSecondary { link, ends: None })

@@ -72,7 +72,9 @@ impl Mirror {
     /// Returns whether the application's barriers are blocked until a new generation is recorded.
     pub(super) fn awaits_generation(&self) -> bool {
         match self.mode {
-            MirrorMode::Promoting { .. } => self.deferred == Some(DeferredGeneration::Needed),
+            MirrorMode::Promoting { link: None, .. } => {
+                self.deferred == Some(DeferredGeneration::Needed)
+            }
             _ => self.link() == Some(SecondaryProgress::PeerLost),
         }
     }

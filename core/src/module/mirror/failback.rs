@@ -124,7 +124,7 @@ impl Mirror {
                 self.failback = Some(Failback::owed(now));
                 return true;
             }
-            MirrorMode::Promoting { .. } if start_failed => None,
+            MirrorMode::Promoting { link, .. } if start_failed => link,
             MirrorMode::Primary { link } | MirrorMode::Restarting { link }
                 if link != SecondaryProgress::InSync
                     && (self.promotion == PromotionStage::StopRequested

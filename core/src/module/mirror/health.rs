@@ -174,7 +174,9 @@ impl Mirror {
             _ if lost && (self.peer_can_take_back() || self.is_reopening()) => {
                 self.fence_to(now, StopGoal::Wait(reason), out);
             }
-            MirrorMode::Primary { .. } | MirrorMode::Restarting { .. }
+            MirrorMode::Promoting { .. }
+            | MirrorMode::Primary { .. }
+            | MirrorMode::Restarting { .. }
                 if lost && self.has_successor() =>
             {
                 self.fence_to(now, StopGoal::Wait(reason), out);

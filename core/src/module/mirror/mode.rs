@@ -27,6 +27,9 @@ pub(super) enum MirrorMode {
     Promoting {
         /// The role that is passed to the stop scripts if the promotion is abandoned.
         from: State,
+        /// Set once a deferred generation is recorded. The peer is then resynchronised while the
+        /// application is still starting.
+        link: Option<SecondaryProgress>,
     },
     Primary {
         link: SecondaryProgress,
@@ -157,7 +160,7 @@ impl MirrorMode {
             Self::Primary { link } | Self::Restarting { link } => link.role(),
             Self::Resuming { .. } => State::Alone,
             Self::Acquiring { from, .. }
-            | Self::Promoting { from }
+            | Self::Promoting { from, .. }
             | Self::Stopping { from, .. }
             | Self::Fencing { from } => *from,
         }
@@ -183,6 +186,7 @@ impl MirrorMode {
             Self::Primary { link } | Self::Restarting { link } | Self::FailingBack { link } => {
                 Some(*link)
             }
+            Self::Promoting { link, .. } => *link,
             _ => None,
         }
     }

@@ -73,6 +73,10 @@ impl Mirror {
             *parting = Some(StoppingSecondary { link, ends });
             return;
         }
+        if let MirrorMode::Promoting { link: present, .. } = &mut self.mode {
+            *present = Some(link);
+            return;
+        }
         let before = self.shown().0;
         let to = match self.mode {
             MirrorMode::Restarting { .. } => MirrorMode::Restarting { link },
@@ -300,7 +304,7 @@ impl Mirror {
             let op = self.volume(VolumeRequest::Standalone { generation }, out);
             self.admission.standalone_op = Some(op);
         }
-        if self.link().is_some() {
+        if self.link().is_some() || matches!(self.mode, MirrorMode::Promoting { .. }) {
             let reason =
                 if deferred { self.runner.reason.clone() } else { StateReason::ContinuesAlone };
             self.set_link(now, SecondaryProgress::Absent, reason, out);

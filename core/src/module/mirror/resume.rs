@@ -152,7 +152,8 @@ impl Mirror {
 
     /// Returns whether an adopted application is waiting for the data path to open.
     pub(super) fn is_reopening(&self) -> bool {
-        self.mode == MirrorMode::Promoting { from: State::Alone } && self.promotion.can_retract()
+        matches!(self.mode, MirrorMode::Promoting { from: State::Alone, .. })
+            && self.promotion.can_retract()
     }
 
     /// Resumes as primary after the lease has been acquired again.
@@ -168,7 +169,7 @@ impl Mirror {
         self.runner.start_after_cleaning = None;
         self.transition(
             now,
-            MirrorMode::Promoting { from: State::Alone },
+            MirrorMode::Promoting { from: State::Alone, link: None },
             StateReason::ResumesAfterRestart,
             out,
         );

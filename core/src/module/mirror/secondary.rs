@@ -18,7 +18,7 @@ use crate::{
     },
     mutant::{self, Mutant},
     quorum::policy::PolicyKind,
-    status::{State, StateReason, WaitReason},
+    status::{Phase, State, StateReason, WaitReason},
     time::Instant,
 };
 
@@ -283,6 +283,10 @@ impl Mirror {
         }
         let relation = compare(&self.runner.record_writer.durable().lineage, &summary.lineage);
         let open = summary.open;
+        // A primary hands over only after its application has started.
+        if open && summary.phase == Phase::Transient {
+            self.following.swap_until.iter_mut().for_each(|until| *until = now + SWAP_LIMIT);
+        }
         match data {
             // The primary has continued without this copy.
             FollowingProgress::Ready | FollowingProgress::Detached

@@ -176,7 +176,7 @@ impl ModuleKind for Mirror {
     }
 
     fn start_given_up(&mut self) {
-        if let MirrorMode::Promoting { from } = &mut self.mode {
+        if let MirrorMode::Promoting { from, .. } = &mut self.mode {
             *from = State::Alone;
         }
     }
