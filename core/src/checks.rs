@@ -18,11 +18,12 @@ pub mod checker;
 mod command;
 mod configure;
 pub mod failover;
+mod neighbours;
 mod repair;
 pub mod restart_limit;
 pub mod settings;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::{
     checks_record::{ChecksRecord, ChecksStatus},
@@ -46,7 +47,7 @@ use self::{
     settings::ChecksSettings,
 };
 
-pub use self::{command::ChecksCommand, repair::RefusedRepairs};
+pub use self::{command::ChecksCommand, neighbours::NeighbourRole, repair::RefusedRepairs};
 
 /// This bit is set in the [`OpId`] of every operation that the checks start. It is clear for the
 /// operations of the module's other parts.
@@ -78,9 +79,9 @@ pub enum ChecksInput {
     PeerResources(Vec<ResourceState>),
     /// Havre sets one of its built-in resources, such as `rfs.uptodate` or `heartbeat.flow`.
     Component(ResourceName, ResourceState),
-    /// The state of another module on this node: its name, whether it is Ready, and how many times
-    /// it has been started.
-    Neighbour(String, bool, u64),
+    /// The state of another module on this node: its name, its role, and how many times it has been
+    /// started.
+    Neighbour(String, NeighbourRole, u64),
     Stage(RetryStage),
     /// An administrator has sent this command to the module.
     Administered(ModuleCommand),
@@ -147,6 +148,8 @@ pub struct Checks {
     handlers: BTreeMap<OpId, usize>,
     /// The recent repairs by repair programs, keyed by checker index.
     tries: BTreeMap<usize, RepeatedRepairs>,
+    /// The monitored mirrors that have been secondary on this node since they last served here.
+    following: BTreeSet<String>,
     classes: RunningClasses,
     posture: ModuleActivity,
     peer_heard: bool,
@@ -197,6 +200,7 @@ impl Checks {
             fulfilled: Vec::new(),
             handlers: BTreeMap::new(),
             tries: BTreeMap::new(),
+            following: BTreeSet::new(),
             classes: RunningClasses::NONE,
             posture: ModuleActivity::Off,
             peer_heard: false,
@@ -449,8 +453,8 @@ impl Machine for Checks {
                     self.set(now, place, state, ResourceCause { by: "heart", detail: "" }, out);
                 }
             }
-            ChecksInput::Neighbour(name, ready, starts) => {
-                self.neighbour(now, &name, ready, starts, out)
+            ChecksInput::Neighbour(name, role, starts) => {
+                self.neighbour(now, &name, role, starts, out)
             }
             ChecksInput::Stage(stage) => self.stage_changed(now, stage, out),
             ChecksInput::Administered(command) => self.administered(now, command, out),

@@ -17,6 +17,7 @@ pub mod sequence;
 pub mod watch;
 
 use crate::{
+    checks::NeighbourRole,
     config::{cluster::ClusterConfig, module::ServiceMode},
     effect::{Effect, ModuleCommand, Outcome, SavedModule, VolumeEvent},
     filter::{FilterEvent, FilterTable},
@@ -280,11 +281,17 @@ impl Module {
         }
     }
 
-    /// Returns whether the application is serving on this node, and how many times the application
-    /// has started since the daemon started.
-    pub fn readiness(&self) -> (bool, u64) {
+    /// Returns the module's role as `dependent` sees it, and how many times the application has
+    /// started since the daemon started.
+    pub fn readiness(&self, dependent: &Self) -> (NeighbourRole, u64) {
         let ModuleFacts { classes, .. } = self.kind.facts();
-        (classes.prim || classes.both && !classes.second, self.watch.starts())
+        let can_follow = matches!(dependent.kind, MirrorOrFarm::Mirror(_));
+        let role = match classes.prim || classes.both && !classes.second {
+            true => NeighbourRole::Serves,
+            false if can_follow && self.shown().0 == State::Second => NeighbourRole::Follows,
+            false => NeighbourRole::None,
+        };
+        (role, self.watch.starts())
     }
 
     pub fn asks_witness(&self) -> bool {

@@ -362,14 +362,15 @@ impl Node {
                 let of_name = |(_, setup): &(&ModuleId, &ModuleSetup)| setup.name == name;
                 let other = self.config.modules.iter().find(of_name);
                 let Some((other, _)) = other else { continue };
-                if let Some((ready, starts)) = self.modules.get(other).map(Module::readiness) {
-                    updates.push((*id, name.to_owned(), ready, starts));
+                if let Some((role, starts)) = self.modules.get(other).map(|it| it.readiness(module))
+                {
+                    updates.push((*id, name.to_owned(), role, starts));
                 }
             }
         }
-        for (id, name, ready, starts) in updates {
+        for (id, name, role, starts) in updates {
             if let Some(module) = self.modules.get_mut(&id) {
-                let input = ModuleChecksInput::Neighbour(name, ready, starts);
+                let input = ModuleChecksInput::Neighbour(name, role, starts);
                 module.handle(now, module::ModuleInput::Watch(input), out);
             }
         }

@@ -4,16 +4,27 @@
 use std::time::Duration;
 
 use havre_core::{
-    config::module::ModuleConfig,
+    config::{
+        checker::{CheckerKind, ModuleChecker},
+        module::{CheckAction, CheckerClass, CheckerConfig, ModuleConfig},
+    },
     effect::{Command, ModuleCommand},
     event::EventKind,
     ids::ModuleId,
     module::ModuleSetup,
     status::{ModuleStatus, State},
+    verdict::Protection,
 };
-use havre_sim::{direct::MODULE, net::HostId, plan::Policy};
+use havre_sim::{
+    direct::MODULE,
+    net::HostId,
+    plan::{ClusterSetup, Policy},
+};
 
-use crate::cluster::{A, B, TestCluster, mirror};
+use crate::{
+    cluster::{A, B, TestCluster, mirror},
+    verdict::verdict,
+};
 
 const SECOND: ModuleId = ModuleId(2);
 
@@ -129,4 +140,43 @@ fn a_reinstalled_secondary_keeps_its_promise_not_to_take_over() {
     w.play("after = '50ms', order = 'b', do = 'prim'\n after = '5s', expect = 'b ALONE Ready'");
     assert_eq!(w.refusals(0), [""; 0]);
     assert_eq!(w.status(B).module, MODULE);
+}
+
+#[test]
+fn a_mirror_replicates_beside_its_dependency_and_runs_where_that_runs() {
+    let mut setup = ClusterSetup { modules: 2, ..mirror(Policy::Lease) };
+    setup.checks.failover.handle_time = Duration::from_secs(2);
+    setup.checks.checkers.push(CheckerConfig {
+        ident: "m2".to_owned(),
+        when: CheckerClass::Pre,
+        action: CheckAction::Wait,
+        shared: false,
+        interval: Duration::from_secs(1),
+        timeout: Duration::from_secs(1),
+        kind: CheckerKind::Module(ModuleChecker { name: "m2".to_owned(), to: None }),
+    });
+    let mut w = TestCluster::new(setup);
+    w.play("expect = 'm2 a PRIM Ready, m2 b SECOND Ready', within = '15s'");
+    w.become_pair();
+    assert_eq!(verdict(&w, &[A, B]).protection, Protection::Protected);
+    w.play(
+        r#"
+        order = "a", module = "m2", do = "swap"
+        expect = "m2 b PRIM Ready, b PRIM Ready, a SECOND Ready", within = "20s"
+        hold = "b PRIM Ready, a SECOND Ready", for = "20s"
+        order = "b", do = "swap"
+        hold = "a idle", for = "20s"
+        expect = "b PRIM Ready, a SECOND Ready", within = "10s"
+        power_cut = "b"
+        expect = "m2 a ALONE Ready, a ALONE Ready", within = "10s"
+        power_on = "b"
+        after = "3s", order = "b", do = "start"
+        expect = "a PRIM Ready, b SECOND Ready", within = "20s"
+        order = "b", do = "stop"
+        after = "3s", write = "a"
+        after = "1s", order = "a", module = "m2", do = "swap"
+        after = "10s", order = "b", do = "start"
+        expect = "b PRIM Ready, a SECOND Ready", within = "40s"
+        "#,
+    );
 }

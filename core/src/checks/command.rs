@@ -14,7 +14,6 @@ use crate::{
     event::{Actor, EventKind},
     ids::RequestId,
     machine::Out,
-    probe::{Finding, Probe},
     resource::{ResourceName, ResourceState},
     rules::RuleAction,
     status::RefusalCode,
@@ -169,34 +168,6 @@ impl Checks {
                 }
             }
         }
-    }
-
-    pub(super) fn neighbour(
-        &mut self,
-        now: Instant,
-        module: &str,
-        ready: bool,
-        starts: u64,
-        out: &mut Out<ChecksOutput>,
-    ) {
-        for index in 0..self.checkers.len() {
-            let Probe::Module { name, addr, .. } = &self.checkers[index].settings().probe else {
-                continue;
-            };
-            if name == module && addr.is_empty() {
-                let mut outputs = Out::new();
-                self.checkers[index].found(now, &Finding::Module { ready, starts }, &mut outputs);
-                self.apply_checker_output(now, index, outputs, out);
-            }
-        }
-    }
-
-    /// Returns the names of the modules on this node that a checker monitors.
-    pub fn neighbours(&self) -> impl Iterator<Item = &str> {
-        self.checkers.iter().filter_map(|checker| match &checker.settings().probe {
-            Probe::Module { name, addr, .. } if addr.is_empty() => Some(name.as_str()),
-            _ => None,
-        })
     }
 
     pub(super) fn start_failed(&mut self, now: Instant, script: &str, out: &mut Out<ChecksOutput>) {

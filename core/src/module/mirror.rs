@@ -254,6 +254,8 @@ pub struct Mirror {
     after_failure: FailureSequel,
     edition: EditionWatch,
     restraint: MirrorRestraint,
+    /// Why the application must not start, although this node may be secondary.
+    dependency: Option<WaitReason>,
 }
 
 /// The interval at which a waiting module re-evaluates its role.
@@ -314,6 +316,7 @@ impl Mirror {
             after_failure: FailureSequel::Nothing,
             edition: EditionWatch::default(),
             restraint: MirrorRestraint::default(),
+            dependency: None,
             settings,
         }
     }

@@ -7,8 +7,8 @@
 use super::{ModuleSetup, ModuleStart};
 use crate::{
     checks::{
-        self, Checks, ChecksCommand, ModuleCall, RefusedRepairs, checker::RunningClasses,
-        restart_limit::RetryStage, settings::ChecksSettings,
+        self, Checks, ChecksCommand, ModuleCall, NeighbourRole, RefusedRepairs,
+        checker::RunningClasses, restart_limit::RetryStage, settings::ChecksSettings,
     },
     effect::{Answer, Effect, ModuleCommand, Outcome},
     ids::{CheckerId, OpId, RequestId},
@@ -58,6 +58,8 @@ pub enum ChecksRequest {
     Called(ModuleCall),
     /// Stay in WAIT for this reason. `None` allows the module to leave WAIT.
     Held(Option<WaitReason>),
+    /// Do not start the application for this reason, but be secondary if the peer is primary.
+    Depends(Option<WaitReason>),
     /// Enable or disable automatic failover.
     Failover(bool),
     /// Set whether a started module stays in WAIT until the checks release it.
@@ -79,9 +81,9 @@ pub enum ModuleChecksInput {
     Asked(RequestId, ChecksCommand),
     /// A detector outside Havre sent a command. The text is the detector's name.
     Detected(RequestId, ModuleCommand, String),
-    /// The state of another module on this node: its name, whether it is serving, and how many
-    /// times its application was started.
-    Neighbour(String, bool, u64),
+    /// The state of another module on this node: its name, its role, and how many times its
+    /// application was started.
+    Neighbour(String, NeighbourRole, u64),
 }
 
 /// The checks of a module, together with the facts that were last passed to them.
@@ -90,6 +92,8 @@ pub struct ModuleChecks {
     checks: Checks,
     links: Vec<ResourceName>,
     reported: ModuleFacts,
+    /// The last [`ChecksRequest::Depends`].
+    dependency: Option<WaitReason>,
     starts: u64,
 }
 
@@ -107,7 +111,7 @@ impl ModuleChecks {
         let checks = checks.numbered_after(*last_number);
         let links = links.iter().take(LINKS_MAX);
         let links = links.map(|link| ResourceName::new("heartbeat", link)).collect();
-        Self { checks, links, reported: ModuleFacts::default(), starts: 0 }
+        Self { checks, links, reported: ModuleFacts::default(), dependency: None, starts: 0 }
     }
 
     /// Passes settings from the checks to a module that was just created or reconfigured. An
@@ -195,8 +199,8 @@ impl ModuleChecks {
             ModuleChecksInput::Asked(request, command) => {
                 checks::ChecksInput::Asked(request, command)
             }
-            ModuleChecksInput::Neighbour(name, ready, starts) => {
-                checks::ChecksInput::Neighbour(name, ready, starts)
+            ModuleChecksInput::Neighbour(name, role, starts) => {
+                checks::ChecksInput::Neighbour(name, role, starts)
             }
             ModuleChecksInput::Detected(request, command, detector) => {
                 let accepted = detected(command).and_then(|action| {
@@ -363,6 +367,11 @@ impl ModuleChecks {
         kind: &mut impl CheckedModule,
         out: &mut Out<Effect>,
     ) {
+        let dependency = self.checks.dependency();
+        if dependency != self.dependency {
+            self.dependency.clone_from(&dependency);
+            kind.on_checks_request(now, ChecksRequest::Depends(dependency), out);
+        }
         for action in actions.drain() {
             match action {
                 checks::ChecksOutput::Effect(effect) => out.push(effect),

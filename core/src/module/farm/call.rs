@@ -39,8 +39,8 @@ impl CheckedModule for FarmModule {
         match request {
             ChecksRequest::Called(call) => self.called(now, call, out),
             ChecksRequest::Held(reason) => self.runner.hold(reason),
-            // A farm has no failover to enable or disable.
-            ChecksRequest::Failover(_) => {}
+            // A farm has no failover, and no secondary.
+            ChecksRequest::Failover(_) | ChecksRequest::Depends(_) => {}
             ChecksRequest::Holds(holds) => self.runner.holds = holds,
         }
         self.settle(now, out);

@@ -76,6 +76,12 @@ impl Mirror {
         self.runner.held.as_ref().is_some_and(|reason| *reason != WaitReason::Transition)
             || !self.is_healthy()
             || self.no_address.is_some()
+            || self.dependency.is_some() && matches!(self.mode, MirrorMode::Waiting(_))
+    }
+
+    /// Returns why the application cannot start on this node, although the node can replicate.
+    pub(super) fn application_obstacle(&self) -> Option<WaitReason> {
+        self.no_address.clone().map(WaitReason::Address).or_else(|| self.dependency.clone())
     }
 
     pub(super) fn on_checks_request(
@@ -87,6 +93,7 @@ impl Mirror {
         match request {
             ChecksRequest::Called(call) => self.called(now, call, out),
             ChecksRequest::Held(reason) => self.hold(now, reason, out),
+            ChecksRequest::Depends(reason) => self.dependency = reason,
             ChecksRequest::Failover(on) => {
                 // When failover is enabled, this node chooses its role as if it had just started.
                 self.search.failover_off &= !on;

@@ -85,10 +85,10 @@ impl Mirror {
             return Decision::Wait(reason);
         }
         let offers_data = self.failback.is_some() && self.peer_is_available();
-        if let (Decision::Promote(_), Some(error), false) =
-            (&decision, &self.no_address, offers_data)
+        if let (Decision::Promote(_), Some(reason), false) =
+            (&decision, self.application_obstacle(), offers_data)
         {
-            return Decision::Wait(WaitReason::Address(error.clone()));
+            return Decision::Wait(reason);
         }
         let decision = self.adjust_for_snapshots(decision);
         match (&self.directory, decision) {

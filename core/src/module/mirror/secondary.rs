@@ -186,7 +186,7 @@ impl Mirror {
         self.was_primary_at_start = false;
         let may_start = self.takeover_failure == Default::default()
             || self.after_failure == FailureSequel::Repair;
-        if wants && may_start {
+        if wants && may_start && self.dependency.is_none() {
             self.notify(
                 EventKind::ActionCalled { action: ModuleAction::Swap, by: Actor::DefaultPrimary },
                 out,
@@ -354,6 +354,9 @@ impl Mirror {
             return self.stop_to(now, &StopGoal::Wait(WaitReason::FailoverOff), true, out);
         }
         self.search.lost_primary_in_sync = true;
+        if let Some(reason) = self.dependency.clone() {
+            return self.stop_to(now, &StopGoal::Wait(reason), true, out);
+        }
         self.acquire(now, State::Second, Origin::Failover, by, out);
     }
 }

@@ -67,8 +67,8 @@ impl Mirror {
         if self.recheck_if_due(now, out) {
             return;
         }
-        if let Some(error) = self.no_address.clone() {
-            self.offers_data(now, StopGoal::Wait(WaitReason::Address(error)));
+        if let Some(reason) = self.application_obstacle() {
+            self.offers_data(now, StopGoal::Wait(reason));
         }
         match self.decision(now) {
             Decision::Promote(_) | Decision::Follow { .. } if self.blocked(now, &present) => {}

@@ -1,0 +1,73 @@
+//! The dependency of a module on other modules of the same node (`<module>` without `<to>`).
+//!
+//! If a mirror depends on another mirror, its application runs where the other application runs.
+//! On the other node, the dependent mirror is secondary. The dependency therefore holds back only
+//! its application there.
+
+use super::{Checks, ChecksOutput, checker::Checker};
+use crate::{
+    machine::Out,
+    probe::{Finding, Probe},
+    status::WaitReason,
+    time::Instant,
+};
+
+/// What a monitored module does on this node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NeighbourRole {
+    Serves,
+    /// The module is secondary. Only mirrors are told of this role.
+    Follows,
+    None,
+}
+
+fn neighbour_of(checker: &Checker) -> Option<&str> {
+    match &checker.settings().probe {
+        Probe::Module { name, addr, .. } if addr.is_empty() => Some(name),
+        _ => None,
+    }
+}
+
+impl Checks {
+    pub(super) fn neighbour(
+        &mut self,
+        now: Instant,
+        module: &str,
+        role: NeighbourRole,
+        starts: u64,
+        out: &mut Out<ChecksOutput>,
+    ) {
+        match role {
+            NeighbourRole::Serves => drop(self.following.remove(module)),
+            NeighbourRole::Follows => drop(self.following.insert(module.to_owned())),
+            NeighbourRole::None => {}
+        }
+        let is_standby = self.following.contains(module) && !self.classes.prim;
+        let ready = role == NeighbourRole::Serves || role == NeighbourRole::Follows && is_standby;
+        // The count 0 keeps the neighbour's takeover from counting as a restart.
+        let finding = Finding::Module { ready, starts: if is_standby { 0 } else { starts } };
+        for index in 0..self.checkers.len() {
+            if neighbour_of(&self.checkers[index]) == Some(module) {
+                let mut outputs = Out::new();
+                self.checkers[index].found(now, &finding, &mut outputs);
+                self.apply_checker_output(now, index, outputs, out);
+            }
+        }
+    }
+
+    /// Returns the names of the modules on this node that a checker monitors.
+    pub fn neighbours(&self) -> impl Iterator<Item = &str> {
+        self.checkers.iter().filter_map(neighbour_of)
+    }
+
+    /// Returns why the application must not start, if a module that it needs serves elsewhere.
+    pub fn dependency(&self) -> Option<WaitReason> {
+        let is_elsewhere = |it: &&Checker| {
+            it.runs() && neighbour_of(it).is_some_and(|name| self.following.contains(name))
+        };
+        let absent = self.checkers.iter().filter(is_elsewhere);
+        let resources = Vec::from_iter(absent.map(|it| it.settings().resource.to_string()));
+        let rule = || "module_failure".to_owned();
+        (!resources.is_empty()).then(|| WaitReason::Rule { rule: rule(), resources })
+    }
+}
