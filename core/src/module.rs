@@ -294,6 +294,13 @@ impl Module {
         (role, self.watch.starts())
     }
 
+    /// Tells a mirror whether the witness responds to this node.
+    pub fn note_reach(&mut self, witness: bool) {
+        if let MirrorOrFarm::Mirror(pair) = &mut self.kind {
+            pair.note_reach(witness);
+        }
+    }
+
     pub fn asks_witness(&self) -> bool {
         match &self.kind {
             MirrorOrFarm::Mirror(pair) => pair.asks_witness(),

@@ -381,6 +381,8 @@ impl Node {
     fn settle(&mut self, now: Instant, out: &mut Out<Effect>) {
         self.update_neighbours(now, out);
         self.poll_witness(now, out);
+        let answers = self.witness_answers() == Some(true);
+        self.modules.values_mut().for_each(|module| module.note_reach(answers));
         self.send_heartbeats(now, out);
     }
 

@@ -253,8 +253,8 @@ impl StorageMonitor {
     }
 
     /// Returns the problem to report if a data disk is full. A full disk lowers the protection that
-    /// users see, but does not cause a failover. The application can still overwrite and delete
-    /// files, and the peer's disk is probably just as full.
+    /// users see, but is no failure. The application can still overwrite and delete files, and the
+    /// peer's disk may be just as full.
     pub fn lack_of_room(&self) -> Option<Impediment> {
         self.full.clone().map(|place| Impediment::DiskFull { place })
     }

@@ -1,8 +1,8 @@
 //! The datagram protocol between nodes: its messages, their encoding and the protocol versions. The
 //! runtime encrypts and sends the datagrams.
 
-mod first;
 pub mod frame;
 pub mod message;
+mod older;
 pub mod reconfiguration;
 pub mod version;

@@ -58,6 +58,7 @@ fn summary(signature: u64) -> MirrorSummary {
         full_resync: false,
         resources: Vec::new(),
         editions: None,
+        fitness: None,
     }
 }
 

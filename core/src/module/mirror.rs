@@ -37,6 +37,7 @@ mod leaving;
 mod leftovers;
 mod mode;
 mod parting;
+mod placement;
 mod primary;
 mod resume;
 mod secondary;
@@ -83,7 +84,7 @@ use self::{
     mode::{Admission, Following, FollowingProgress, MirrorMode, RoleSearch, SecondaryProgress},
     settings::PreferredPrimary,
 };
-pub use self::{parting::MirrorRestraint, settings::MirrorSettings};
+pub use self::{parting::MirrorRestraint, placement::NetworkReach, settings::MirrorSettings};
 
 #[derive(Debug, Clone)]
 pub enum MirrorInput {
@@ -256,6 +257,9 @@ pub struct Mirror {
     restraint: MirrorRestraint,
     /// Why the application must not start, although this node may be secondary.
     dependency: Option<WaitReason>,
+    reach: NetworkReach,
+    /// Since when clients would be better served by the peer.
+    handicapped_since: Option<Instant>,
 }
 
 /// The interval at which a waiting module re-evaluates its role.
@@ -317,6 +321,8 @@ impl Mirror {
             edition: EditionWatch::default(),
             restraint: MirrorRestraint::default(),
             dependency: None,
+            reach: NetworkReach::default(),
+            handicapped_since: None,
             settings,
         }
     }
@@ -518,6 +524,7 @@ impl Mirror {
             }
             _ => {}
         }
+        self.move_if_handicapped(now, out);
         if let Some(claim) = self.peer.early.take() {
             self.claimed(now, &claim, out);
             self.peer.early = None;

@@ -206,6 +206,13 @@ impl MirrorModule {
         }
     }
 
+    /// Updates what the mirror knows of the networks.
+    pub fn note_reach(&mut self, witness: bool) {
+        let all_links = self.link_names.iter().all(|(link, _)| self.membership.link_up(*link));
+        let witness = witness && self.asks_witness();
+        self.mirror.set_reach(mirror::NetworkReach { witness, all_links });
+    }
+
     pub fn asks_witness(&self) -> bool {
         self.quorum.asks_witness()
     }

@@ -16,8 +16,8 @@ use thiserror::Error;
 use crate::{
     ids::{ClusterId, NodeId},
     wire::{
-        first::{FirstHeartbeat, HEARTBEAT_TAG},
         message::Message,
+        older::{HEARTBEAT_TAG, OlderHeartbeat},
         version::{OURS, VERSION_NEWEST, VersionMismatch, VersionRange},
     },
 };
@@ -143,7 +143,10 @@ pub fn encode(version: u8, message: &Message) -> Result<Vec<u8>, MessageTooLarge
     let config = bincode::config::standard();
     let bytes = match message {
         Message::Heartbeat(heartbeat) if version == 1 => {
-            bincode::serde::encode_to_vec(FirstHeartbeat::from(heartbeat.clone()), config)
+            bincode::serde::encode_to_vec(OlderHeartbeat::new(heartbeat, |_| ()), config)
+        }
+        Message::Heartbeat(heartbeat) if version == 2 => {
+            bincode::serde::encode_to_vec(OlderHeartbeat::new(heartbeat, |it| it), config)
         }
         _ => bincode::serde::encode_to_vec(message, config),
     };
@@ -156,10 +159,12 @@ pub fn encode(version: u8, message: &Message) -> Result<Vec<u8>, MessageTooLarge
 /// Returns [`DecodeError::Malformed`] if the bytes are not a valid message or if bytes are left
 /// over.
 pub fn decode(version: u8, bytes: &[u8]) -> Result<Message, DecodeError> {
-    if version == 1 && bytes.first() == Some(&HEARTBEAT_TAG) {
-        return decode_whole::<FirstHeartbeat>(bytes).map(|old| Message::Heartbeat(old.into()));
-    }
-    decode_whole(bytes)
+    let heartbeat = match (version, bytes.first()) {
+        (1, Some(&HEARTBEAT_TAG)) => decode_whole::<OlderHeartbeat<()>>(bytes)?.upgrade(|()| None),
+        (2, Some(&HEARTBEAT_TAG)) => decode_whole::<OlderHeartbeat<_>>(bytes)?.upgrade(|it| it),
+        _ => return decode_whole(bytes),
+    };
+    Ok(Message::Heartbeat(heartbeat))
 }
 
 fn decode_whole<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {

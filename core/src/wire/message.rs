@@ -149,6 +149,18 @@ pub struct MirrorSummary {
     /// counter that shows whether a node was restored from a snapshot. The field is `None` in
     /// protocol version 1.
     pub editions: Option<Editions>,
+    /// How well the sender could serve. The field is `None` before protocol version 3.
+    pub fitness: Option<ServingFitness>,
+}
+
+/// The facts with which two nodes compare where the application could serve.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ServingFitness {
+    /// Whether the sender knows of nothing that would keep the application from starting.
+    pub can_start: bool,
+    /// Whether the sender's data disks have free space.
+    pub has_room: bool,
+    pub reaches_witness: bool,
 }
 
 /// A request for the peer's consent to begin a new generation. A generation is a period during

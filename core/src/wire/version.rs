@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 /// The newest protocol version that this release supports.
-pub const VERSION_NEWEST: u8 = 2;
+pub const VERSION_NEWEST: u8 = 3;
 /// The oldest protocol version that this release supports.
 pub const VERSION_OLDEST: u8 = 1;
 

@@ -17,7 +17,7 @@
 use std::time::Duration;
 
 use havre_core::{
-    event::{Actor, Event, EventKind, ModuleAction},
+    event::{Event, EventKind, ModuleAction},
     status::Impediment,
     verdict::{NodeStatement, Protection, Verdict, VerdictCause},
 };
@@ -172,12 +172,9 @@ impl DirectEngine<'_> {
         }
     }
 
-    /// Postpones trials if the event is an automatic switchover to the preferred primary
-    /// (`defaultprim`). Other switchovers are steps of the plan, and such steps postpone trials
-    /// anyway.
+    /// Postpones trials if the event is a switchover, which Havre may have decided itself.
     pub(super) fn note_switchover(&mut self, event: &Event) {
-        if let EventKind::ActionCalled { action: ModuleAction::Swap, by: Actor::DefaultPrimary } =
-            event.kind
+        if let EventKind::ActionCalled { action: ModuleAction::Swap, .. } = event.kind
             && let Some(trials) = &mut self.trials
         {
             trials.disturbed = self.now;

@@ -186,7 +186,7 @@ impl Mirror {
         self.was_primary_at_start = false;
         let may_start = self.takeover_failure == Default::default()
             || self.after_failure == FailureSequel::Repair;
-        if wants && may_start && self.dependency.is_none() {
+        if wants && may_start && self.handicap().is_none() && self.dependency.is_none() {
             self.notify(
                 EventKind::ActionCalled { action: ModuleAction::Swap, by: Actor::DefaultPrimary },
                 out,

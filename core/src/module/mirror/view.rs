@@ -106,6 +106,7 @@ impl Mirror {
             // The module's checks fill in this field.
             resources: Vec::new(),
             editions: Some(self.editions()),
+            fitness: Some(self.fitness()),
         }
     }
 

@@ -49,6 +49,11 @@ fn heartbeat() -> Message {
         full_resync: false,
         resources: vec![ResourceState::Up],
         editions: Some(Editions { own: 7, peer: 6 }),
+        fitness: Some(crate::wire::message::ServingFitness {
+            can_start: true,
+            has_room: false,
+            reaches_witness: true,
+        }),
     };
     Message::Heartbeat(Heartbeat {
         incarnation: Incarnation(5),
@@ -143,7 +148,7 @@ fn the_bytes_of_version_1_never_change() {
     let header = DatagramHeader::new(ClusterId(0x0a0b), NodeId(1), NodeId::WITNESS, 2, 3);
     assert_eq!(
         hex(&header.encode()),
-        "480202000000000000000a0b0001ffff00000000000000020000000000000003"
+        "480303000000000000000a0b0001ffff00000000000000020000000000000003"
     );
 }
 
@@ -171,16 +176,20 @@ fn the_bytes_of_membership_changes_never_change() {
 }
 
 #[test]
-fn version_2_only_adds_editions_to_each_mirror_of_a_heartbeat() {
-    assert_eq!(VERSION_NEWEST, 2);
-    let found: Vec<String> =
-        samples().iter().map(|message| hex(&encode(2, message).expect("small"))).collect();
-    assert_eq!(found[0], format!("{}010706", GOLDEN_1[0]));
-    assert_eq!(found[1..], GOLDEN_1[1..]);
+fn versions_2_and_3_only_append_a_field_to_each_mirror_of_a_heartbeat() {
+    assert_eq!(VERSION_NEWEST, 3);
+    for (version, tail) in [(2, "010706"), (3, "01070601010001")] {
+        let found =
+            Vec::from_iter(samples().iter().map(|it| hex(&encode(version, it).expect("small"))));
+        assert_eq!(found[0], format!("{}{tail}", GOLDEN_1[0]));
+        assert_eq!(found[1..], GOLDEN_1[1..]);
+    }
     let Message::Heartbeat(mut without) = heartbeat() else { unreachable!("it is one") };
+    let understood = |version| decode(version, &encode(version, &heartbeat()).expect("small"));
+    without.modules[0].fitness = None;
+    assert_eq!(understood(2), Ok(Message::Heartbeat(without.clone())));
     without.modules[0].editions = None;
-    let first = encode(1, &heartbeat()).expect("small");
-    assert_eq!(decode(1, &first), Ok(Message::Heartbeat(without)));
+    assert_eq!(understood(1), Ok(Message::Heartbeat(without)));
 }
 
 const GOLDEN_1: [&str; 6] = [

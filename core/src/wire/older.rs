@@ -1,0 +1,75 @@
+//! The encoding of mirror heartbeats in protocol versions 1 and 2. Each later version has appended
+//! one field to the summary of a mirror.
+
+use serde::{Deserialize, Serialize};
+
+use super::message::{Heartbeat, MirrorSummary, ServingFitness};
+use crate::{
+    generation::{Editions, Lineage},
+    ids::{Incarnation, ModuleId},
+    resource::ResourceState,
+    status::{Phase, State},
+};
+
+/// The first byte of an encoded `Message::Heartbeat`. It is the index of that variant in the enum.
+pub(super) const HEARTBEAT_TAG: u8 = 0;
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "MirrorSummary")]
+struct SummaryFields {
+    module: ModuleId,
+    signature: u64,
+    state: State,
+    phase: Phase,
+    serving: bool,
+    backing: bool,
+    open: bool,
+    started: bool,
+    wanting: bool,
+    lineage: Lineage,
+    was_primary: bool,
+    yielding: bool,
+    swap_wanted: bool,
+    failover: bool,
+    full_resync: bool,
+    resources: Vec<ResourceState>,
+    #[serde(skip)]
+    editions: Option<Editions>,
+    #[serde(skip)]
+    fitness: Option<ServingFitness>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct FirstSummary(#[serde(with = "SummaryFields")] MirrorSummary);
+
+/// A complete heartbeat message, including the variant tag. `Tail` follows the fields of version 1
+/// in each summary.
+#[derive(Serialize, Deserialize)]
+pub(super) struct OlderHeartbeat<Tail> {
+    tag: u8,
+    incarnation: Incarnation,
+    number: u64,
+    heard: Option<(Incarnation, u64)>,
+    modules: Vec<(FirstSummary, Tail)>,
+}
+
+impl<Tail> OlderHeartbeat<Tail> {
+    pub(super) fn new(heartbeat: &Heartbeat, tail: fn(Option<Editions>) -> Tail) -> Self {
+        let Heartbeat { incarnation, number, heard, modules } = heartbeat;
+        let modules = modules.iter().map(|it| (FirstSummary(it.clone()), tail(it.editions)));
+        let (incarnation, number, heard) = (*incarnation, *number, *heard);
+        Self { tag: HEARTBEAT_TAG, incarnation, number, heard, modules: modules.collect() }
+    }
+
+    pub(super) fn upgrade(self, editions: fn(Tail) -> Option<Editions>) -> Heartbeat {
+        let Self { incarnation, number, heard, modules, .. } = self;
+        let summary =
+            |(it, tail): (FirstSummary, _)| MirrorSummary { editions: editions(tail), ..it.0 };
+        Heartbeat {
+            incarnation,
+            number,
+            heard,
+            modules: modules.into_iter().map(summary).collect(),
+        }
+    }
+}
