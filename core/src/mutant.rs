@@ -231,6 +231,8 @@ mutants! {
     RestoreAwaitsHungPeer,
     /// A secondary that is recorded as flushed acknowledges a change before it is durable.
     FlushedTargetAcksEarly,
+    /// A new primary begins its generation although the peer has only lent the role.
+    LoanCountsAsConsent,
 }
 
 #[cfg(feature = "mutants")]

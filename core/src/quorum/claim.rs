@@ -9,6 +9,7 @@ use super::{Quorum, QuorumAction, QuorumRefusal, QuorumStage};
 use crate::{
     generation::Generation,
     machine::Out,
+    mutant::{self, Mutant},
     time::Instant,
     wire::message::{Claim, ClaimDecision},
 };
@@ -77,20 +78,22 @@ impl Quorum {
         let Some(consent) = self.consent.as_ref().filter(|c| c.nonce == nonce) else { return };
         let (generation, sent) = (consent.generation, consent.first_sent);
         match verdict {
-            ClaimDecision::Granted if now.since(sent) < self.config.lease => {
+            ClaimDecision::Granted | ClaimDecision::Lent if now.since(sent) < self.config.lease => {
                 self.consent = None;
-                self.consented = Some(generation);
+                let is_consent = verdict == ClaimDecision::Granted
+                    || mutant::active(Mutant::LoanCountsAsConsent);
+                self.consented = is_consent.then_some(generation);
                 match self.stage {
                     QuorumStage::Acquiring(_) => {
                         self.acquired(now, out);
                         self.lease.consented(sent);
                     }
-                    QuorumStage::Held if self.committing == Some(generation) => self.committed(out),
+                    QuorumStage::Held if self.committing == self.consented => self.committed(out),
                     QuorumStage::Held | QuorumStage::Idle => {}
                 }
             }
             // The consent has expired. The next retransmission will be a new claim.
-            ClaimDecision::Granted => {}
+            ClaimDecision::Granted | ClaimDecision::Lent => {}
             refused => {
                 if let QuorumStage::Acquiring(_) = self.stage {
                     let refusal = match refused {

@@ -197,6 +197,9 @@ pub enum ClaimDecision {
     RefusedLineage,
     /// The configurations differ.
     RefusedConfiguration,
+    /// The requesting node may become primary, but the peer's copy still counts as current. Another
+    /// claim or the witness must record the generation. Only protocol version 3 has this reply.
+    Lent,
 }
 
 /// A request to the witness.

@@ -2,7 +2,8 @@
 //!
 //! A *claim* is the peer's request to begin a new generation of the data without this node. Before
 //! this node *consents*, it durably records that its own copy is outdated. The only exception is a
-//! node with a broken state disk in a cluster without a witness.
+//! node with a broken state disk in a cluster without a witness. In a switchover, the former primary
+//! first only *lends* the role, which is no consent to the generation.
 
 use super::{FollowingProgress, Mirror, MirrorAction, MirrorMode, MirrorRecordPurpose};
 use crate::{
@@ -58,6 +59,9 @@ impl Mirror {
         if claim.promote {
             self.promised_until = now + self.settings.timeout;
         }
+        if self.may_lend(claim) {
+            return out.push(MirrorAction::ClaimAnswer { nonce, verdict: ClaimDecision::Lent });
+        }
         self.outdated = true;
         if let MirrorMode::Secondary { data: FollowingProgress::Ready } = self.mode {
             let data = FollowingProgress::Detached;
@@ -86,6 +90,17 @@ impl Mirror {
         if !is_recorded && !pending {
             self.persist(vec![RecordChange::Outdated], MirrorRecordPurpose::Consent { nonce }, out);
         }
+    }
+
+    /// Returns whether this copy may stay current although the peer becomes primary. This node then
+    /// takes the application back if the peer dies before its first barrier. The witness would
+    /// refuse that after the barrier, unless this node has consented again.
+    fn may_lend(&self, claim: &Claim) -> bool {
+        claim.promote
+            && !claim.forced
+            && self.yields()
+            && self.reach.witness
+            && self.summary().is_some_and(|it| it.fitness.is_some())
     }
 
     fn judge(&self, claim: &Claim) -> ClaimDecision {

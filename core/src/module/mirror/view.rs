@@ -119,7 +119,7 @@ impl Mirror {
 
     /// Returns whether this node is deliberately handing the primary role to the peer, in a
     /// switchover or a failback.
-    fn yields(&self) -> bool {
+    pub(super) fn yields(&self) -> bool {
         match self.mode {
             _ if self.hands_back => true,
             MirrorMode::Stopping { .. } => {
