@@ -470,6 +470,9 @@ pub enum VolumeRequest {
     /// On a target that has reported [`VolumeEvent::Receiving`]: acknowledge changes on receipt
     /// again.
     AcknowledgeReceipt,
+    /// On a source that has lost its target: report [`VolumeEvent::BarrierHeld`] as soon as the
+    /// application writes or syncs, or at once if the target may lack a change.
+    ReportActivity,
 }
 
 /// One test of the storage. A disk is tested with a small write and a sync. The data path is tested
@@ -513,7 +516,8 @@ pub enum VolumeEvent {
     /// again.
     PeerLost { reason: String },
     /// A barrier of the application is blocked, because the generation is not recorded yet (see
-    /// `held` in [`VolumeRequest::Serve`]). Only the first blocked request is reported.
+    /// `held` in [`VolumeRequest::Serve`]). Only the first blocked request is reported. The event
+    /// also answers [`VolumeRequest::ReportActivity`].
     BarrierHeld,
     /// The local disk or mount failed. The local copy is unreliable until it has been
     /// resynchronised.

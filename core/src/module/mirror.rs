@@ -33,6 +33,7 @@ mod edition;
 mod failback;
 mod flushed;
 mod health;
+mod idleness;
 mod leaving;
 mod leftovers;
 mod mode;
@@ -255,11 +256,14 @@ pub struct Mirror {
     after_failure: FailureSequel,
     edition: EditionWatch,
     restraint: MirrorRestraint,
-    /// Why the application must not start, although this node may be secondary.
-    dependency: Option<WaitReason>,
     reach: NetworkReach,
     /// Since when clients would be better served by the peer.
     handicapped_since: Option<Instant>,
+    /// Set while a primary that has lost its secondary begins no generation, because nothing is
+    /// being written. The value is the end of that time.
+    idle_until: Option<Instant>,
+    /// Why the application must not start, although this node may be secondary.
+    dependency: Option<WaitReason>,
 }
 
 /// The interval at which a waiting module re-evaluates its role.
@@ -320,9 +324,10 @@ impl Mirror {
             after_failure: FailureSequel::Nothing,
             edition: EditionWatch::default(),
             restraint: MirrorRestraint::default(),
-            dependency: None,
             reach: NetworkReach::default(),
             handicapped_since: None,
+            idle_until: None,
+            dependency: None,
             settings,
         }
     }
@@ -357,6 +362,7 @@ impl Mirror {
     /// function is called after every input and every timeout.
     fn settle(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
         self.obey_restraint(now, out);
+        self.end_idleness_if_due(now);
         self.pursue_failback(now, out);
         self.watch_storage(now, out);
         self.recheck_addresses_if_due(now, out);
@@ -407,7 +413,7 @@ impl Mirror {
             earliest(self.parts_at(), self.runner.grace_period),
         );
         let disk = earliest(self.unfit_at, self.storage_deadline());
-        earliest(earliest(soon, disk), earliest(late, self.leaves_at()))
+        earliest(earliest(soon, disk), earliest(late, earliest(self.leaves_at(), self.idle_until)))
     }
 
     /// Changes the mode. No other function does so.
@@ -433,7 +439,7 @@ impl Mirror {
             self.admission = Admission::default();
         }
         if self.link() != Some(SecondaryProgress::PeerLost) {
-            self.deferred = None;
+            (self.deferred, self.idle_until) = (None, None);
         }
         if !matches!(self.mode, MirrorMode::Stopping { .. } | MirrorMode::Fencing { .. }) {
             (self.stop_goal, self.leaving_is_forced) = (None, false);
@@ -517,7 +523,10 @@ impl Mirror {
             MirrorMode::Promoting { .. }
             | MirrorMode::Primary { .. }
             | MirrorMode::Restarting { .. }
-            | MirrorMode::FailingBack { .. } => self.secondary_heard(now, out),
+            | MirrorMode::FailingBack { .. } => {
+                self.end_idleness_if_peer_is_back(now);
+                self.secondary_heard(now, out);
+            }
             MirrorMode::Secondary { .. } => {
                 self.primary_heard(now, out);
                 self.reconnect_if_uncounted(now);

@@ -162,6 +162,8 @@ pub struct ReplicationSource {
     /// Whether [`SourceInput::Part`] has allowed changes to continue without the lost target.
     /// Barriers still wait for the command `Standalone`.
     parted: bool,
+    /// Whether the module wants to know of the application's next request.
+    reports_activity: bool,
     connected: bool,
     /// The most recently negotiated version of the stream.
     protocol: u16,
@@ -202,6 +204,7 @@ impl ReplicationSource {
             admission: None,
             barred: None,
             parted: false,
+            reports_activity: false,
             connected: false,
             protocol: 0,
             session: 0,
@@ -315,6 +318,12 @@ impl ReplicationSource {
                 self.admission = Some(Admission { full });
             }
             SourceCommand::Standalone(generation) => self.go_standalone(now, generation, out),
+            SourceCommand::ReportActivity => {
+                self.reports_activity = true;
+                if self.open > 0 || self.window.is_waiting() {
+                    self.report_activity(out);
+                }
+            }
             SourceCommand::Fence => self.fence(SourceHealth::Fenced, out),
             SourceCommand::Close { clean } => return self.close(now, op, clean, out),
         }
@@ -350,7 +359,7 @@ impl ReplicationSource {
         }
         self.generation = generation;
         self.record = GenerationRecord::Durable;
-        self.parted = false;
+        (self.parted, self.reports_activity) = (false, false);
         if let SourceState::Resyncing(resync) = &mut self.mode {
             resync.stalled = false;
         }

@@ -73,6 +73,9 @@ impl<S: SourceDriver, T: TargetDriver, A> DataPathRoles<S, T, A> {
             (&Standalone { generation }, Source(it)) => {
                 it.command(op, SourceCommand::Standalone(generation))
             }
+            (VolumeRequest::ReportActivity, Source(it)) => {
+                it.command(op, SourceCommand::ReportActivity)
+            }
             (&Close { clean }, Source(it)) => it.command(op, SourceCommand::Close { clean }),
             (Serve { .. }, Target(target)) => target.command(op, TargetCommand::Serve),
             (Settle, Target(target)) => target.command(op, TargetCommand::Settle),
@@ -159,7 +162,9 @@ pub trait DataPathDriver {
         roles.running = Some(RunningCommand { op, request: request.clone(), asker, outcome });
         let ended = match request {
             _ if is_passed_on => None,
-            VolumeRequest::Admit { .. } | VolumeRequest::Standalone { .. } => {
+            VolumeRequest::Admit { .. }
+            | VolumeRequest::Standalone { .. }
+            | VolumeRequest::ReportActivity => {
                 Some(Outcome::Failed("this node is not the primary".into()))
             }
             // `Settle` makes received data durable. Only a target receives data, so there is

@@ -94,6 +94,9 @@ impl LayoutWorld {
                     );
                 }
             }
+            ModelVolume::Source { partner: BarrierPartner::Blocked, .. } if is_time => {
+                self.change_volume(host, self.volume(host), VolumeEvent::BarrierHeld);
+            }
             ModelVolume::Target { generation, source: Some(source) } if is_time => {
                 let partner = BarrierPartner::Host(host);
                 if self.volume(source)

@@ -40,7 +40,7 @@ impl Mirror {
             && before.iter().all(|change| matches!(change, RecordChange::Epoch(_)))
             && self.runner.record_writer.durable().lineage.copy.is_whole()
             // A restarted daemon may not have heard its peer yet.
-&& (self.peer_has_equal_copy() || self.is_reopening())
+            && (self.peer_has_equal_copy() || self.is_reopening())
             && !mutant::active(Mutant::GenerationBegunEarly);
         self.deferred = defers.then_some(DeferredGeneration::Unneeded(generation));
         if defers { GenerationStart::Deferred } else { GenerationStart::AtOnce }
@@ -75,7 +75,7 @@ impl Mirror {
             MirrorMode::Promoting { link: None, .. } => {
                 self.deferred == Some(DeferredGeneration::Needed)
             }
-            _ => self.link() == Some(SecondaryProgress::PeerLost),
+            _ => self.link() == Some(SecondaryProgress::PeerLost) && self.idle_until.is_none(),
         }
     }
 

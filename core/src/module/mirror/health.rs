@@ -274,7 +274,7 @@ impl Mirror {
     fn has_successor(&self) -> bool {
         let not_outdated = match self.link() {
             Some(SecondaryProgress::InSync) => true,
-            Some(SecondaryProgress::PeerLost) => self.proof.is_some(),
+            Some(SecondaryProgress::PeerLost) => self.proof.is_some() || self.idle_until.is_some(),
             _ => false,
         };
         let own = &self.runner.record_writer.durable().lineage;
@@ -375,7 +375,9 @@ impl Mirror {
         let link = self.link().filter(|_| self.settings.procedure_options.replicated)?;
         let stall = self.settings.storage.stall;
         let held = match link {
-            SecondaryProgress::PeerLost => now.since(self.peer_lost_at) >= stall,
+            SecondaryProgress::PeerLost => {
+                self.awaits_generation() && now.since(self.peer_lost_at) >= stall
+            }
             _ => self.activity.waited >= stall,
         };
         if self.peer.alive && self.peer.flow_is_down && (held || link != SecondaryProgress::InSync)

@@ -254,8 +254,12 @@ impl Mirror {
             _ => Actor::Automatic,
         };
         self.notify(EventKind::ActionCalled { action: ModuleAction::Alone, by }, out);
+        let may_stay_idle = self.may_stay_idle();
         self.set_link(now, SecondaryProgress::PeerLost, reason, out);
         self.peer_lost_at = now;
+        if may_stay_idle && !mutant::active(Mutant::StandaloneBeforeCommit) {
+            return self.stay_idle(now, out);
+        }
         let generation = self.new_generation(Origin::Standalone);
         if mutant::active(Mutant::StandaloneBeforeCommit) {
             return self.committed(now, generation, out);

@@ -46,7 +46,10 @@ impl Mirror {
                 self.lose_secondary(now, StateReason::Told(reason.clone()), out);
                 self.detach(now, &reason, out);
             }
-            VolumeEvent::BarrierHeld => drop(self.need_generation(now)),
+            VolumeEvent::BarrierHeld => {
+                self.end_idleness(now);
+                self.need_generation(now);
+            }
             VolumeEvent::Flushed => self.target_flushed(out),
             VolumeEvent::Receiving => self.target_receives(out),
             VolumeEvent::Failed { error } => self.volume_failed(now, &error, out),

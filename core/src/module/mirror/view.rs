@@ -113,7 +113,10 @@ impl Mirror {
     /// Returns whether this node accepts a secondary. A resync overwrites the secondary's copy, so
     /// a primary accepts no new secondary until probes have shown that its own disks work.
     fn is_open(&self) -> bool {
-        let sound = self.storage.is_proven() && self.proof.is_none() && self.deferred.is_none();
+        let sound = self.storage.is_proven()
+            && self.proof.is_none()
+            && self.deferred.is_none()
+            && self.idle_until.is_none();
         self.mode.source_link().is_some_and(|link| sound || link == SecondaryProgress::InSync)
     }
 

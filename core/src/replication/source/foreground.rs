@@ -44,6 +44,7 @@ impl ReplicationSource {
             return;
         }
         self.open += 1;
+        self.report_activity(out);
         let barrier = change.kind == SourceRequestKind::Barrier;
         let held = !barrier && (!self.held.is_empty() || self.must_hold(now, change.bytes));
         self.tickets[index] =
@@ -309,6 +310,12 @@ impl ReplicationSource {
             self.ask_for_generation(out);
         }
         out.push(SourceAction::Flush { ticket });
+    }
+
+    pub(super) fn report_activity(&mut self, out: &mut Out<SourceAction>) {
+        if std::mem::take(&mut self.reports_activity) {
+            out.push(SourceAction::Event(VolumeEvent::BarrierHeld));
+        }
     }
 
     fn ask_for_generation(&mut self, out: &mut Out<SourceAction>) {

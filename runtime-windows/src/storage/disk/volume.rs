@@ -159,6 +159,7 @@ impl MountedDirectories {
             }
             VolumeRequest::Admit { .. }
             | VolumeRequest::Standalone { .. }
+            | VolumeRequest::ReportActivity
             | VolumeRequest::Settle
             | VolumeRequest::AcknowledgeReceipt
             | VolumeRequest::Probe(_) => {}
