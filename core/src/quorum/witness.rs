@@ -74,6 +74,8 @@ struct WitnessEntry {
     record: WitnessRecord,
     until: Option<Instant>,
     pending: Option<PendingAnswer>,
+    /// A release that has arrived during the pending write. Nodes do not repeat that request.
+    release: Option<(NodeId, WitnessRequest)>,
     /// The number of consecutive grants that the current holder has not confirmed. The holder
     /// confirms a grant by using the grant's epoch in a request.
     unheard: u32,
@@ -133,6 +135,10 @@ impl<K: Ord + Clone> Witness<K> {
         let started = self.started;
         let entry = self.entries.entry(key.clone()).or_default();
         // Only one record is written at a time. A node whose request is dropped will send it again.
+        if entry.pending.is_some() && matches!(request.verb, WitnessVerb::Release { .. }) {
+            entry.release = Some((from, request));
+            return;
+        }
         if entry.pending.is_some() || !entry.is_new(from, &request) {
             return;
         }
@@ -173,6 +179,7 @@ impl<K: Ord + Clone> Witness<K> {
             self.entries.iter_mut().find(|(_, e)| e.pending.as_ref().is_some_and(|p| p.op == op));
         let Some((key, entry)) = found else { return };
         let pending = entry.pending.take().expect("the entry was found by its pending write");
+        let (key, release) = (key.clone(), entry.release.take());
         if !ok {
             // Send no reply, so nothing has been promised. The node will repeat its request.
             return;
@@ -192,6 +199,9 @@ impl<K: Ord + Clone> Witness<K> {
             to: pending.from,
             reply: WitnessReply { nonce: pending.nonce, verdict: pending.verdict },
         });
+        if let Some((from, request)) = release {
+            self.asked(now, key, from, request, out);
+        }
     }
 }
 

@@ -128,3 +128,16 @@ fn a_commit_is_recorded_only_after_the_holder_uses_the_new_epoch() {
     assert_eq!(committed, Some(WitnessAnswer::Committed { epoch: Epoch(6) }));
     assert_eq!(record(&restarted).in_sync, [HOLDER]);
 }
+
+#[test]
+fn a_release_that_arrives_during_a_write_frees_the_lease_afterwards() {
+    let (mut it, mut out) = (Restarted::new(), Out::new());
+    for (nonce, verb) in [(1, acquire()), (2, WitnessVerb::Release { epoch: BEFORE.next() })] {
+        let request = WitnessRequest { nonce, incarnation: Incarnation(1), verb };
+        it.witness.handle(at(10), WitnessInput::Asked { key: (), from: HOLDER, request }, &mut out);
+    }
+    for op in [OpId(1), OpId(2)] {
+        it.witness.handle(at(20), WitnessInput::Persisted { op, ok: true }, &mut out);
+    }
+    assert!(epoch_of(it.ask(30, OTHER, acquire())).is_some());
+}
