@@ -2,10 +2,18 @@
 
 use std::time::Duration;
 
-use havre_core::{config::module::StartFailure, effect::ScriptName, status::Phase};
-use havre_sim::{fact::Fact, plan::Policy};
+use havre_core::{
+    config::module::StartFailure,
+    effect::{Command, ModuleCommand, ScriptName},
+    status::Phase,
+};
+use havre_sim::{
+    direct::MODULE,
+    fact::Fact,
+    plan::{ClusterSetup, Policy},
+};
 
-use crate::cluster::{A, TestCluster, mirror};
+use crate::cluster::{A, B, TestCluster, mirror};
 
 /// Starts a mirror node without its peer, with `fault` injected into one of its scripts.
 #[track_caller]
@@ -168,4 +176,17 @@ fn a_node_that_cannot_start_the_application_hands_its_data_over() {
             w.play("after = '1s', expect = 'a ALONE Ready, b STOP', within = '90s'");
         }
     }
+}
+
+#[test]
+fn a_shutdown_during_a_failing_start_waits_for_the_failback_and_brings_no_retry() {
+    let mut setup = ClusterSetup { script_us: (1_000_000, 1_000_000), ..mirror(Policy::Lease) };
+    setup.restart_limit.on_start_failure = StartFailure::Stop;
+    setup.restart_limit.retry = Some(Duration::from_secs(5));
+    let mut w = TestCluster::pair(setup);
+    w.play("script = 'b', fault = 'start fails'\norder = 'a', do = 'swap'");
+    w.play("expect = 'b holds address', within = '10s'\nafter = '100ms', load = 'on'");
+    w.ask(B, Command::Module { module: MODULE, command: ModuleCommand::Shutdown });
+    w.play("expect = 'b STOP', within = '30s'\ncut = 'b | others'");
+    w.play("expect = 'a ALONE Ready', within = '15s'\nhold = 'b STOP', for = '60s'");
 }

@@ -4,7 +4,7 @@
 use super::{
     Checks, ChecksOutput,
     repair::{Detection, FailureOrigin},
-    restart_limit::RetryStage,
+    restart_limit::{ModuleEnd, RetryStage},
 };
 use crate::{
     checks::{ResourceCause, checker::RunningClasses, failover::ModuleActivity},
@@ -93,12 +93,21 @@ impl Checks {
     ) {
         let is_changed = match command {
             // The daemon is exiting, so nobody has dealt with the failures.
-            ModuleCommand::Shutdown => return self.restart_limit.suspend_retry(),
+            ModuleCommand::Shutdown => return self.restart_limit.end(Some(ModuleEnd::Shutdown)),
             ModuleCommand::Stop | ModuleCommand::ForceStop => {
                 self.writes.iter_mut().for_each(|(_, call)| {
                     call.take_if(|call| call.by == Actor::Retry);
                 });
+                self.restart_limit.end(Some(ModuleEnd::Stop));
                 self.restart_limit.reset() | self.restart_limit.cancel_retry()
+            }
+            ModuleCommand::Start
+            | ModuleCommand::Prim { .. }
+            | ModuleCommand::PrimRestored { .. }
+            | ModuleCommand::StopStart
+            | ModuleCommand::Second { .. } => {
+                self.restart_limit.end(None);
+                self.restart_limit.reset()
             }
             _ => self.restart_limit.reset(),
         };

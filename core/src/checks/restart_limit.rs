@@ -73,8 +73,19 @@ pub struct RestartLimit {
     retries: u32,
     stopped: bool,
     retry_at: Option<Instant>,
+    /// Whether an administrator or the daemon's exit has ended the module. A script that fails
+    /// while that command waits must not bring an automatic start.
+    ended_by: Option<ModuleEnd>,
     stage: RetryStage,
     stage_since: Instant,
+}
+
+/// A command after which the module stays stopped.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub enum ModuleEnd {
+    Stop,
+    /// An automatic start is left to the next run of the daemon.
+    Shutdown,
 }
 
 impl RestartLimit {
@@ -89,6 +100,7 @@ impl RestartLimit {
             retries: record.retries,
             stopped: record.stopped,
             retry_at: settings.retry.filter(|_| record.stopped).map(|pause| now + pause),
+            ended_by: None,
             stage: RetryStage::Changing,
             stage_since: now,
         }
@@ -126,7 +138,7 @@ impl RestartLimit {
         if self.count <= self.settings.max || mutant::active(Mutant::LoopForever) {
             return RestartLimitOutcome::Go;
         }
-        self.stopped = true;
+        self.stopped = self.ended_by != Some(ModuleEnd::Stop);
         self.retry_at = self.pause().map(|pause| now + pause);
         RestartLimitOutcome::Exhausted
     }
@@ -134,7 +146,7 @@ impl RestartLimit {
     /// Returns the delay before the next automatic start. The delay doubles with each automatic
     /// start.
     fn pause(&self) -> Option<Duration> {
-        let first = self.settings.retry?;
+        let first = self.settings.retry.filter(|_| self.ended_by != Some(ModuleEnd::Stop))?;
         let factor = 1u32.checked_shl(self.retries.min(20)).unwrap_or(u32::MAX);
         Some(first.saturating_mul(factor).min(RETRY_PAUSE_MAX.max(first)))
     }
@@ -169,13 +181,17 @@ impl RestartLimit {
         std::mem::take(&mut self.stopped)
     }
 
-    /// Leaves the automatic start to the next run of the daemon.
-    pub fn suspend_retry(&mut self) {
-        self.retry_at = None;
+    /// Notes the administrator's latest wish. `None` means that the module shall run.
+    pub fn end(&mut self, end: Option<ModuleEnd>) {
+        let is_final = end == Some(ModuleEnd::Shutdown) && self.ended_by.is_some();
+        self.retry_at.take_if(|_| end.is_some());
+        self.ended_by = if is_final { self.ended_by } else { end };
     }
 
     pub fn enter(&mut self, now: Instant, stage: RetryStage) {
         (self.stage, self.stage_since) = (stage, now);
+        // Another command has replaced the stop.
+        self.ended_by.take_if(|_| stage == RetryStage::HasRole);
     }
 
     /// Returns whether an automatic start is due. If so, the count is reset and the next delay is
@@ -194,6 +210,7 @@ impl RestartLimit {
     /// Returns the time of the automatic start, if the module is stopped.
     pub fn deadline(&self) -> Option<Instant> {
         match self.stage {
+            _ if self.ended_by.is_some() => None,
             RetryStage::Changing | RetryStage::HasRole => None,
             RetryStage::Stopped => self.retry_at.map(|at| at.max(self.stage_since)),
             RetryStage::Replaced => {

@@ -35,6 +35,8 @@ use crate::{
 
 /// If a resync makes no progress for this long, the failback stops waiting for it.
 const STUCK_LIMIT: Duration = RESYNC_STALL.saturating_mul(2);
+/// How long the daemon's exit waits for a failback.
+const SHUTDOWN_LIMIT: Duration = Duration::from_secs(30);
 
 /// The stage that the last promotion has reached.
 #[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -122,6 +124,10 @@ impl Mirror {
             // application.
             MirrorMode::FailingBack { .. } if *then == StopGoal::Stop => {
                 self.failback = Some(Failback::owed(now));
+                return true;
+            }
+            MirrorMode::FailingBack { .. } if *then == StopGoal::Shutdown => {
+                self.failback.get_or_insert(Failback::new(StopGoal::Shutdown, now)).since = now;
                 return true;
             }
             MirrorMode::Promoting { link, .. } if start_failed => link,
@@ -261,10 +267,11 @@ impl Mirror {
                 // a time limit.
                 let tries_again = failback.then != StopGoal::Stop || self.settings.retries;
                 let stuck = now.since(moved) >= STUCK_LIMIT && tries_again;
-                if link == SecondaryProgress::InSync || stuck || !self.peer_is_started() {
-                    // If the peer was lost in the meantime, the failback stays pending until the
-                    // peer returns.
-                    let is_owed = !self.peer_is_started() && failback.then == StopGoal::Stop;
+                let is_late = self.is_shut_down && now.since(failback.since) >= SHUTDOWN_LIMIT;
+                let is_interrupted = is_late || !self.peer_is_started();
+                if link == SecondaryProgress::InSync || stuck || is_interrupted {
+                    // An interrupted failback stays pending until both nodes are back.
+                    let is_owed = is_interrupted && failback.then == StopGoal::Stop;
                     self.hands_back = link == SecondaryProgress::InSync;
                     self.end_failback(now, is_owed, out);
                 }
