@@ -124,6 +124,27 @@ impl Verdict {
         worst.unwrap_or_else(|| Self::new(Protection::Unknown, VerdictCause::NobodyAnswers, &[]))
     }
 
+    /// Takes a node into account that does not respond, with its last status if that is known. The
+    /// other nodes know nothing of a light module on that node, so it may be running there.
+    pub fn note_silent(
+        &mut self,
+        module: &str,
+        statements: &[NodeStatement<'_>],
+        (node, last): (&str, Option<&NodeStatus>),
+    ) {
+        let mut reports = statements.iter().filter_map(|it| Report::of(module, *it));
+        let may_run = |last: &NodeStatus| {
+            last.modules.iter().any(|it| it.name == module && !it.stays_stopped())
+        };
+        if self.cause == VerdictCause::AllStopped
+            && reports.any(|report| report.members().len() == 1)
+            && last.is_none_or(may_run)
+        {
+            self.cause = VerdictCause::Silent { node: node.to_owned() };
+            self.responsible = self.cause.responsible();
+        }
+    }
+
     /// Returns whether the module could continue if an administrator chose the server with the
     /// correct data.
     pub fn needs_choice_of_data(&self) -> bool {

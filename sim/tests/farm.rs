@@ -4,7 +4,7 @@
 //! same client, existing connections are not reset, and a node accepts clients only while its
 //! application runs.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
 use havre_core::{
     effect::{Command, ModuleCommand, NodeInput, ScriptName},
@@ -12,7 +12,7 @@ use havre_core::{
     ids::NodeId,
     members::{MemberSet, MemberSlot},
     status::{DrainState, FarmStatus, MemberStanding, Phase, State, WaitReason},
-    verdict::{Protection, VerdictAdvice, VerdictCause},
+    verdict::{NodeStatement, Protection, VerdictAdvice, VerdictCause},
 };
 use havre_sim::{
     direct::MODULE,
@@ -59,7 +59,14 @@ fn a_light_module_runs_although_it_is_stopped_on_another_node() {
     };
     let verdict = judged(&[as_light(A), as_light(B)]);
     assert_eq!((verdict.cause, verdict.serving.len()), (VerdictCause::SingleServer, 1));
-    assert_eq!(judged(&[as_light(B)]).cause, VerdictCause::AllStopped);
+    let ((running, ..), (stopped, ..)) = (as_light(A), as_light(B));
+    let (name, mut verdict) = (&stopped.modules[0].name, judged(&[as_light(B)]));
+    let own =
+        [NodeStatement { status: &stopped, at: stopped.modules[0].since, age: Duration::ZERO }];
+    verdict.note_silent(name, &own, ("idle", Some(&stopped)));
+    assert_eq!(verdict.cause, VerdictCause::AllStopped);
+    verdict.note_silent(name, &own, ("busy", Some(&running)));
+    assert_eq!(verdict.cause, VerdictCause::Silent { node: "busy".to_owned() });
 }
 
 /// Creates a farm of two nodes, in which the first node is UP and the second node is powered off.

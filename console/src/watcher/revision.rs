@@ -124,6 +124,10 @@ impl ClusterStatusDraft {
             {
                 verdict.cause = VerdictCause::Changing { node: node.name.clone() };
             }
+            for node in nodes.iter().filter(|node| node.current().is_none()) {
+                let last = node.answer.as_ref().map(|it| &it.snapshot.node);
+                verdict.note_silent(name, &statements, (&node.name, last));
+            }
             let before = self.cluster_status.module(name);
             let same = before.filter(|before| before.verdict.protection == verdict.protection);
             let members = nodes.iter().filter(|node| members.contains(node.name.as_str()));
