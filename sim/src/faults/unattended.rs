@@ -17,10 +17,11 @@ use havre_core::{
 use super::{DrawSequence, FIRST_FAULT_US, KINDS, MirrorPlanFault};
 use crate::{
     chance::{Chance, DrawPurpose},
+    disk::{DiskArea, DiskFaults},
     net::HostId,
     plan::{
-        CheckStep, ClusterSetup, PlanAction, PlanStep, RunPlan, ScriptFault, ScriptKind, Selector,
-        When,
+        CheckStep, ClusterSetup, DiskStep, PlanAction, PlanStep, RunPlan, ScriptFault, ScriptKind,
+        Selector, When,
     },
     scenario::{ends_of, pair_steps},
     time::{SimTime, micros},
@@ -39,16 +40,33 @@ enum SiteTrouble {
     /// Every machine loses power, perhaps while the application is idle.
     Blackout,
     Switchover,
+    /// The new primary writes while its application starts, and perhaps dies.
+    BusySwitchover,
+    /// The secondary leaves while the application is idle, and the primary perhaps dies.
+    IdleLoss,
+    /// One node's disk is full, or the node loses a network and the witness, for a long time.
+    Handicap,
 }
 
 pub(super) fn plan(seed: u64) -> RunPlan {
-    use SiteTrouble::{Blackout, Crashes, RouterAway, StartsFail, Switchover};
+    use SiteTrouble::{
+        Blackout, BusySwitchover, Crashes, Handicap, IdleLoss, RouterAway, StartsFail, Switchover,
+    };
     let mut draw = DrawSequence { chance: Chance::new(seed, DrawPurpose::Plan, 10), number: 0 };
     let setup = setup(&mut draw);
     let (mut steps, mut at) = (pair_steps(), FIRST_FAULT_US);
     for _ in 0..draw.between(1, 8) {
-        let trouble =
-            draw.pick(&[StartsFail, StartsFail, Crashes, RouterAway, Blackout, Switchover]);
+        let trouble = draw.pick(&[
+            StartsFail,
+            StartsFail,
+            Crashes,
+            RouterAway,
+            Blackout,
+            Switchover,
+            BusySwitchover,
+            IdleLoss,
+            Handicap,
+        ]);
         at = add(trouble, at, &mut draw, &mut steps) + draw.between(0, 15_000_000);
     }
     let mut kinds = super::swarm_of(&KINDS, &mut draw);
@@ -154,6 +172,56 @@ fn add(
             let (who, command) = (super::any_node(draw), ModuleCommand::Swap);
             after(Duration::ZERO, PlanAction::Command { who, command });
         }
+        SiteTrouble::BusySwitchover => busy_switchover(draw, after),
+        SiteTrouble::IdleLoss => idle_loss(draw, after),
+        SiteTrouble::Handicap => handicap(draw, after),
     }
     at
+}
+
+fn death(who: Selector, draw: &mut DrawSequence) -> PlanAction {
+    let back_after = Some(draw.millis(100, 30_000));
+    match draw.one_in(3) {
+        true => PlanAction::Crash { who, back_after },
+        false => PlanAction::PowerCut { who, in_write: false, back_after },
+    }
+}
+
+fn busy_switchover(draw: &mut DrawSequence, mut after: impl FnMut(Duration, PlanAction)) {
+    let (who, command) = (Selector::Primary, ModuleCommand::Swap);
+    after(Duration::ZERO, PlanAction::Command { who, command });
+    for _ in 0..draw.between(0, 12) {
+        after(draw.millis(0, 200), PlanAction::Write(Selector::Primary));
+    }
+    if !draw.one_in(3) {
+        after(draw.millis(0, 100), death(super::any_member(draw), draw));
+    }
+}
+
+fn idle_loss(draw: &mut DrawSequence, mut after: impl FnMut(Duration, PlanAction)) {
+    after(Duration::ZERO, PlanAction::Load(false));
+    after(draw.millis(0, 7_000), death(Selector::Secondary, draw));
+    if draw.one_in(3) {
+        after(draw.millis(0, 8_000), PlanAction::Write(Selector::Primary));
+    }
+    if !draw.one_in(3) {
+        after(draw.millis(0, 8_000), death(super::any_member(draw), draw));
+    }
+    after(draw.millis(0, 15_000), PlanAction::Load(true));
+}
+
+fn handicap(draw: &mut DrawSequence, mut after: impl FnMut(Duration, PlanAction)) {
+    let host = draw.pick(&HostId::DATA);
+    let (who, span) = (Selector::Host(host), draw.millis(10_000, 45_000));
+    if draw.one_in(2) {
+        let full = DiskFaults { area: DiskArea::Data, full: true, ..DiskFaults::default() };
+        let fault = DiskStep::Faults(full);
+        return after(Duration::ZERO, PlanAction::Disk { who, fault, span: Some(span) });
+    }
+    // With only one network, the first cut has no effect.
+    for (to, net) in [(host.other(), Some(1)), (HostId::W, None)] {
+        let to = Selector::Host(to);
+        after(Duration::ZERO, PlanAction::Cut { from: who, to, both: true, net });
+    }
+    after(span, PlanAction::HealAll);
 }
