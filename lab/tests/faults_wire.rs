@@ -180,9 +180,9 @@ fn an_adjacent_release_is_accepted_and_a_distant_one_is_refused_with_upgrade_adv
     site.commands(0, "prim -m db");
     site.reaches(0, "db", &[State::Alone]);
 
-    // The peer runs the next release and supports versions 2 and 3. The daemon also supports
-    // version 2, so both use that version.
-    let heard = impersonate(&site, VersionRange { oldest: 2, newest: 3 }, 10, || {
+    // The peer runs the next release and supports versions 3 and 4. The daemon also supports
+    // version 3, so both use that version.
+    let heard = impersonate(&site, VersionRange { oldest: 3, newest: 4 }, 10, || {
         site.says(0, "state", &["ALONE Ready", "peer           node2 SECOND Transient"]);
         let reply = greet(&site, STREAM_PROTOCOL + 1);
         let newest = matches!(reply, ToTarget::Accept { protocol: STREAM_PROTOCOL, .. });
@@ -193,12 +193,12 @@ fn an_adjacent_release_is_accepted_and_a_distant_one_is_refused_with_upgrade_adv
         assert!(reason.contains("upgrade this node, one release at a time"), "{reason}");
         site.says(0, "log -m db", &["no common version of the data stream", "upgrade the other"]);
     });
-    assert!(heard.last() == Some(&2), "{heard:?}");
+    assert!(heard.last() == Some(&3), "{heard:?}");
 
     // The peer is two releases ahead. Neither node accepts the other's datagrams, and the operator
     // can see which node is too old.
-    let heard = impersonate(&site, VersionRange { oldest: 3, newest: 4 }, 11, || {
-        let expected = ["problem", "10.77.0.2:4800", "this node speaks 1 to 2, the other 3 to 4"];
+    let heard = impersonate(&site, VersionRange { oldest: 4, newest: 5 }, 11, || {
+        let expected = ["problem", "10.77.0.2:4800", "this node speaks 1 to 3, the other 4 to 5"];
         site.says(0, "state", &expected);
         site.says(0, "state", &["upgrade the local node", "peer           node2 not responding"]);
         site.says(0, "log --node", &["datagrams refused", "no common protocol version"]);
