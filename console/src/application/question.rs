@@ -158,7 +158,7 @@ async fn have_stopped(visit: &Visit, name: &str, nodes: &[String]) -> bool {
     let noticed = status_updates.wait_for(|cluster_status| {
         let statuses =
             cluster_status.nodes.iter().filter_map(|node| cluster_status.status(&node.name, name));
-        let alone = statuses.filter(|status| !status.lineage.peer_in_sync);
+        let alone = statuses.filter(|status| status.state == State::Alone);
         let mut peers = alone.flat_map(|status| &status.peers);
         peers.any(|peer| nodes.contains(&peer.name) && matches!(peer.state, Some((State::Stop, _))))
     });

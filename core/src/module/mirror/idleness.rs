@@ -22,6 +22,9 @@ use crate::{
 /// The longest postponement. It covers a reboot. A secondary that stays away for longer is recorded
 /// as outdated while the witness is there to do so.
 const IDLE_LIMIT: Duration = Duration::from_mins(10);
+/// A stopped peer whose daemon still runs after this time is not rebooting. An administrator may be
+/// changing its files, and expects a resync to undo that.
+const EXIT_LIMIT: Duration = Duration::from_secs(10);
 
 impl Mirror {
     /// Returns whether the generation may wait, now that the secondary is being lost. Only a witness
@@ -63,7 +66,11 @@ impl Mirror {
     /// because an earlier one may predate the loss.
     pub(super) fn end_idleness_if_peer_is_back(&mut self, now: Instant) {
         let shown = self.summary().map(|it| (it.state, it.phase));
-        if matches!(shown, Some((State::Second, _) | (State::Wait, Phase::NotReady))) {
+        let stays_stopped =
+            matches!(shown, Some((State::Stop, _))) && now >= self.peer_lost_at + EXIT_LIMIT;
+        if stays_stopped
+            || matches!(shown, Some((State::Second, _) | (State::Wait, Phase::NotReady)))
+        {
             self.end_idleness(now);
         }
     }

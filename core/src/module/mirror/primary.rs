@@ -301,7 +301,9 @@ impl Mirror {
             return;
         }
         let deferred = self.deferred.is_some();
-        if !deferred {
+        // A waiting peer follows at once, and must be admitted before its data path connects.
+        let peer_waits = self.summary().is_some_and(|summary| summary.state == State::Wait);
+        if !deferred && !peer_waits {
             self.admission.again_at = now + FOLLOW_PERIOD;
         }
         if self.settings.procedure_options.replicated {
