@@ -273,6 +273,14 @@ impl Reconfiguration {
         &self.record
     }
 
+    /// Returns the address that a change gives the present witness. Messages about the change must go
+    /// there too, because the witness may have lost its previous address already.
+    pub fn next_witness_address(&self) -> Option<&str> {
+        let next = &self.proposal.as_ref().map_or(self.record.newest(), |it| &it.layout).0;
+        let witness = next.witness.as_ref()?;
+        next.shares_member(&self.running.0, NodeId::WITNESS).then_some(&witness.addr)
+    }
+
     /// Returns the last known progress of a member with the newest layout.
     pub fn stage_of(&self, member: NodeId) -> LayoutStage {
         if member == self.node {

@@ -258,6 +258,14 @@ fn the_command_line_changes_addresses_networks_and_the_witness() {
         "set-address witness 10.77.0.62",
         "the witness objects: no network interface",
     );
+    // The witness loses its address before Havre is told.
+    let (mut ip, witness) = (Command::new("ip"), 2);
+    ip.args(["-4", "address", "flush", "dev", "net0"]);
+    let flushed = site.pair.cluster.spawn(witness, &mut ip).and_then(|mut it| it.wait());
+    assert!(flushed.expect("ip").success());
+    add_address(&site, witness, "10.77.0.62");
+    site.cluster(1, "set-address witness 10.77.0.62", "").expect("it replies there");
+    site.protects_on(0, 1);
     add_address(&site, 0, "10.77.0.61");
     site.cluster(1, "set-address node1 10.77.0.61", "").expect("a new address");
     site.protects_on(0, 1);

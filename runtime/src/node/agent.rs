@@ -423,7 +423,11 @@ where
 
     fn send(&mut self, now: Instant, to: NodeId, route: Route, message: &Message) {
         trace!(%now, %to, ?route, ?message, "send");
-        for (link, address) in self.peers.along(to, route) {
+        let mut places = self.peers.along(to, route);
+        if to == NodeId::WITNESS && matches!(message, Message::Reconfiguration(_)) {
+            places.extend(self.peers.moving_witness());
+        }
+        for (link, address) in places {
             match self.sealer.seal(to, message) {
                 Ok(bytes) => self.identity.send(&self.net, link, address, bytes),
                 Err(error) => {

@@ -133,6 +133,8 @@ impl LayoutDriver {
             newest
                 .node_ids()
                 .for_each(|node| self.peers.expect(node, literals(newest, node, |it| &it.addr)));
+            let witness = machine.next_witness_address().and_then(literal);
+            self.peers.expect(NodeId::WITNESS, Vec::from_iter(witness));
             let rest = machine.deadline().map(|at| at.since((self.clock)()));
             let input = tokio::select! {
                 biased;
