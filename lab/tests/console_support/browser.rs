@@ -20,10 +20,12 @@ use super::{LIMIT, Tab};
 
 /// The command that starts Chromium, which expects the pipe on descriptors 3 and 4. The sandbox is
 /// disabled, because the laboratory needs root and Chromium's sandbox does not work for root.
+/// Without `--allow-pre-commit-input`, a key that is pressed before a page's first frame is lost.
 const START: &str = "exec chromium --headless --no-sandbox --remote-debugging-pipe --disable-gpu \
     --disable-quic --no-first-run --disable-background-networking --disable-component-update \
     --disable-sync --disable-extensions --no-proxy-server --no-startup-window --hide-scrollbars \
     --disable-features=WebUIOmniboxPopup,WebUIOmniboxAimPopup,PreloadTopChromeWebUI,InitialWebUI \
+    --allow-pre-commit-input \
     --lang=en-GB --user-data-dir=\"$HOME/profile\" \"$@\" 3<&0 4>&1 </dev/null >/dev/null 2>&1";
 
 #[derive(Clone)]
