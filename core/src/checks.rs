@@ -23,7 +23,7 @@ mod repair;
 pub mod restart_limit;
 pub mod settings;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
 use crate::{
     checks_record::{ChecksRecord, ChecksStatus},
@@ -148,8 +148,9 @@ pub struct Checks {
     handlers: BTreeMap<OpId, usize>,
     /// The recent repairs by repair programs, keyed by checker index.
     tries: BTreeMap<usize, RepeatedRepairs>,
-    /// The monitored mirrors that have been secondary on this node since they last served here.
-    following: BTreeSet<String>,
+    /// The monitored mirrors that have been secondary on this node since they last served here, and
+    /// whether each could take over.
+    following: BTreeMap<String, bool>,
     classes: RunningClasses,
     posture: ModuleActivity,
     peer_heard: bool,
@@ -200,7 +201,7 @@ impl Checks {
             fulfilled: Vec::new(),
             handlers: BTreeMap::new(),
             tries: BTreeMap::new(),
-            following: BTreeSet::new(),
+            following: BTreeMap::new(),
             classes: RunningClasses::NONE,
             posture: ModuleActivity::Off,
             peer_heard: false,

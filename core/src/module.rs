@@ -286,10 +286,14 @@ impl Module {
     pub fn readiness(&self, dependent: &Self) -> (NeighbourRole, u64) {
         let ModuleFacts { classes, .. } = self.kind.facts();
         let can_follow = matches!(dependent.kind, MirrorOrFarm::Mirror(_));
-        let role = match classes.prim || classes.both && !classes.second {
-            true => NeighbourRole::Serves,
-            false if can_follow && self.shown().0 == State::Second => NeighbourRole::Follows,
-            false => NeighbourRole::None,
+        let role = match &self.kind {
+            _ if classes.prim || classes.both && !classes.second => NeighbourRole::Serves,
+            MirrorOrFarm::Mirror(pair) if can_follow && pair.shown().0 == State::Second => {
+                let can_take_over =
+                    pair.can_take_over() && self.watch.dependency_problem().is_none();
+                NeighbourRole::Follows { can_take_over }
+            }
+            _ => NeighbourRole::None,
         };
         (role, self.watch.starts())
     }

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use havre_core::{
+    checks_record::MaintenanceSwitch,
     config::{
         checker::{CheckerKind, ModuleChecker},
         module::{CheckAction, CheckerClass, CheckerConfig, ModuleConfig},
@@ -159,6 +160,11 @@ fn a_mirror_replicates_beside_its_dependency_and_runs_where_that_runs() {
     w.play("expect = 'm2 a PRIM Ready, m2 b SECOND Ready', within = '15s'");
     w.become_pair();
     assert_eq!(verdict(&w, &[A, B]).protection, Protection::Protected);
+    for (on, protection) in [(false, Protection::Unprotected), (true, Protection::Protected)] {
+        w.ask(B, Command::Switch { module: SECOND, switch: MaintenanceSwitch::Failover, on });
+        w.run_ms(500);
+        assert_eq!(verdict(&w, &[A, B]).protection, protection);
+    }
     w.play(
         r#"
         order = "a", module = "m2", do = "swap"

@@ -17,7 +17,9 @@ use crate::{
 pub enum NeighbourRole {
     Serves,
     /// The module is secondary. Only mirrors are told of this role.
-    Follows,
+    Follows {
+        can_take_over: bool,
+    },
     None,
 }
 
@@ -39,11 +41,13 @@ impl Checks {
     ) {
         match role {
             NeighbourRole::Serves => drop(self.following.remove(module)),
-            NeighbourRole::Follows => drop(self.following.insert(module.to_owned())),
+            NeighbourRole::Follows { can_take_over } => {
+                self.following.insert(module.to_owned(), can_take_over);
+            }
             NeighbourRole::None => {}
         }
-        let is_standby = self.following.contains(module) && !self.classes.prim;
-        let ready = role == NeighbourRole::Serves || role == NeighbourRole::Follows && is_standby;
+        let is_standby = self.following.contains_key(module) && !self.classes.prim;
+        let ready = role == NeighbourRole::Serves || role != NeighbourRole::None && is_standby;
         // The count 0 keeps the neighbour's takeover from counting as a restart.
         let finding = Finding::Module { ready, starts: if is_standby { 0 } else { starts } };
         for index in 0..self.checkers.len() {
@@ -60,10 +64,17 @@ impl Checks {
         self.checkers.iter().filter_map(neighbour_of)
     }
 
+    /// Describes a module that this one needs, and that would not take over on this node.
+    pub fn dependency_problem(&self) -> Option<String> {
+        let mut names = self.checkers.iter().filter(|it| it.runs()).filter_map(neighbour_of);
+        let name = names.find(|name| self.following.get(*name) == Some(&false))?;
+        Some(format!("the module {name}, which this application needs, could not take over there"))
+    }
+
     /// Returns why the application must not start, if a module that it needs serves elsewhere.
     pub fn dependency(&self) -> Option<WaitReason> {
         let is_elsewhere = |it: &&Checker| {
-            it.runs() && neighbour_of(it).is_some_and(|name| self.following.contains(name))
+            it.runs() && neighbour_of(it).is_some_and(|name| self.following.contains_key(name))
         };
         let absent = self.checkers.iter().filter(is_elsewhere);
         let resources = Vec::from_iter(absent.map(|it| it.settings().resource.to_string()));

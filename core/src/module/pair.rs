@@ -206,6 +206,10 @@ impl MirrorModule {
         }
     }
 
+    pub fn can_take_over(&self) -> bool {
+        self.mirror.can_take_over()
+    }
+
     /// Updates what the mirror knows of the networks.
     pub fn note_reach(&mut self, witness: bool) {
         let all_links = self.link_names.iter().all(|(link, _)| self.membership.link_up(*link));

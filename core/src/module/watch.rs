@@ -167,9 +167,16 @@ impl ModuleChecks {
         self.starts
     }
 
+    pub fn dependency_problem(&self) -> Option<String> {
+        self.checks.dependency_problem()
+    }
+
     pub fn complete(&self, now: Instant, status: &mut ModuleStatus) {
         status.starts = self.starts;
         status.checks = self.checks.status(now);
+        if let Some(safeguards) = &mut status.safeguards {
+            safeguards.dependency_problem = self.dependency_problem();
+        }
         for it in status.commands.iter_mut().filter(|it| self.only_cancels_retry(it.command)) {
             it.refusal = None;
         }

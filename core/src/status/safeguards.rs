@@ -41,6 +41,9 @@ pub struct MirrorSafeguards {
     pub timeout: Duration,
     /// The reason why the last attempt to add the virtual IP address on this node failed.
     pub address_problem: Option<String>,
+    /// Describes a module that this one needs, and that would not take over on this node.
+    #[serde(default)]
+    pub dependency_problem: Option<String>,
     /// The problem that this node has detected in its disks or in replication, if any.
     #[serde(default)]
     pub impediment: Option<super::Impediment>,

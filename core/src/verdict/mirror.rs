@@ -160,7 +160,9 @@ fn weakness(primary: &Member<'_>, other: &Member<'_>) -> Option<VerdictCause> {
     if own_report.or_else(heard).or_else(switched) == Some(false) {
         return Some(VerdictCause::FailoverOff { node });
     }
-    if let Some(problem) = other.safeguards().and_then(|own| own.address_problem.clone()) {
+    let problem =
+        |own: &MirrorSafeguards| own.address_problem.clone().or(own.dependency_problem.clone());
+    if let Some(problem) = other.safeguards().and_then(problem) {
         return Some(VerdictCause::Trouble { node, problem });
     }
     primary.defect().or_else(|| other.defect())

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use super::{Mirror, MirrorAction, MirrorMode, SecondaryProgress};
+use super::{FollowingProgress, Mirror, MirrorAction, MirrorMode, SecondaryProgress};
 use crate::{
     event::{Actor, Cause},
     machine::Out,
@@ -30,6 +30,15 @@ pub struct NetworkReach {
 impl Mirror {
     pub fn set_reach(&mut self, reach: NetworkReach) {
         self.reach = reach;
+    }
+
+    /// Returns whether this node is a secondary that knows of nothing that would prevent a failover.
+    pub fn can_take_over(&self) -> bool {
+        self.mode == MirrorMode::Secondary { data: FollowingProgress::Ready }
+            && self.settings.failover
+            && self.is_healthy()
+            && self.takeover_failure == Default::default()
+            && self.no_address.is_none()
     }
 
     pub(super) fn fitness(&self) -> ServingFitness {

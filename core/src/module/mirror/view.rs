@@ -210,6 +210,8 @@ impl Mirror {
             peer_failover: self.summary().map(|summary| summary.failover),
             timeout: self.settings.timeout,
             address_problem: self.no_address.clone(),
+            // The module's checks fill in this field.
+            dependency_problem: None,
             impediment: self.impediment(now),
             awaits_members: self.is_parted() || self.is_held(),
         }
