@@ -273,8 +273,8 @@ impl Reconfiguration {
         &self.record
     }
 
-    /// Returns the address that a change gives the present witness. Messages about the change must go
-    /// there too, because the witness may have lost its previous address already.
+    /// Returns the address that a change gives the present witness. Messages about the change must
+    /// go there too, because the witness may have lost its previous address already.
     pub fn next_witness_address(&self) -> Option<&str> {
         let next = &self.proposal.as_ref().map_or(self.record.newest(), |it| &it.layout).0;
         let witness = next.witness.as_ref()?;

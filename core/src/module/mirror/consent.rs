@@ -2,8 +2,8 @@
 //!
 //! A *claim* is the peer's request to begin a new generation of the data without this node. Before
 //! this node *consents*, it durably records that its own copy is outdated. The only exception is a
-//! node with a broken state disk in a cluster without a witness. In a switchover, the former primary
-//! first only *lends* the role, which is no consent to the generation.
+//! node with a broken state disk in a cluster without a witness. In a switchover, the former
+//! primary first only *lends* the role, which is no consent to the generation.
 
 use super::{FollowingProgress, Mirror, MirrorAction, MirrorMode, MirrorRecordPurpose};
 use crate::{

@@ -27,8 +27,8 @@ const IDLE_LIMIT: Duration = Duration::from_mins(10);
 const EXIT_LIMIT: Duration = Duration::from_secs(10);
 
 impl Mirror {
-    /// Returns whether the generation may wait, now that the secondary is being lost. Only a witness
-    /// can tell a returning secondary that its copy is still current.
+    /// Returns whether the generation may wait, now that the secondary is being lost. Only a
+    /// witness can tell a returning secondary that its copy is still current.
     pub(super) fn may_stay_idle(&self) -> bool {
         let wants_resync =
             |it: &MirrorSummary| (it.state, it.phase) == (State::Second, Phase::Transient);
@@ -62,8 +62,8 @@ impl Mirror {
         }
     }
 
-    /// A resync needs the generation. Call this function only for a heartbeat that has just arrived,
-    /// because an earlier one may predate the loss.
+    /// A resync needs the generation. Call this function only for a heartbeat that has just
+    /// arrived, because an earlier one may predate the loss.
     pub(super) fn end_idleness_if_peer_is_back(&mut self, now: Instant) {
         let shown = self.summary().map(|it| (it.state, it.phase));
         let stays_stopped =

@@ -32,7 +32,8 @@ impl Mirror {
         self.reach = reach;
     }
 
-    /// Returns whether this node is a secondary that knows of nothing that would prevent a failover.
+    /// Returns whether this node is a secondary that knows of nothing that would prevent a
+    /// failover.
     pub fn can_take_over(&self) -> bool {
         self.mode == MirrorMode::Secondary { data: FollowingProgress::Ready }
             && self.settings.failover

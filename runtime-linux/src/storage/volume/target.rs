@@ -153,6 +153,7 @@ impl TargetDataPath {
             contract: settings.rfs.contract,
         };
         let mut state = TargetDriverState::new(ReplicationTarget::new(config, clock::now()));
+        let setup = verification::setup(settings, applier.places(), waker);
         state.reports.events = repair.unwrap_or_default();
         Ok(Self {
             state,
@@ -163,11 +164,7 @@ impl TargetDataPath {
                 waker,
                 WatchedRole::Target,
             ),
-            verification: TargetVerification::new(verification::setup(
-                settings,
-                applier.places(),
-                waker,
-            )),
+            verification: TargetVerification::new(setup),
             frozen: frozen::keeper(settings, applier.places(), waker),
             files: FileTarget::new(table, applier),
             quarantine,

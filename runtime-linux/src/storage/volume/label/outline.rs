@@ -51,8 +51,8 @@ struct DirectoryOutline {
 }
 
 impl CopyLabels {
-    /// Takes the times of the last writes from the stored outlines. The outlines are removed, because
-    /// these times would be too early after a crash.
+    /// Takes the times of the last writes from the stored outlines. The outlines are removed,
+    /// because these times would be too early after a crash.
     pub(super) fn take_outlines(&mut self) {
         let outlines = self.outlines().unwrap_or_default();
         self.last_writes.extend(outlines.into_iter().map(|it| (it.path, it.last_write)));

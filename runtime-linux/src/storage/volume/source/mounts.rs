@@ -11,8 +11,8 @@ use crate::{
     storage::volume::{mounting, target::duty, ways},
 };
 
-/// The interval between two checks that the descriptor store keeps the mounts. It doubles after each
-/// failed attempt to hand them over, because such an attempt can pause the application.
+/// The interval between two checks that the descriptor store keeps the mounts. It doubles after
+/// each failed attempt to hand them over, because such an attempt can pause the application.
 const STORE_CHECK_PERIOD: RangeInclusive<Duration> =
     Duration::from_secs(1)..=Duration::from_mins(10);
 
