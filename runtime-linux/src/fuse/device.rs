@@ -41,6 +41,8 @@ const PLAIN_KIND: &str = "fuse.havre";
 const LINKS_MAX: u32 = 40;
 /// How far the kernel reads ahead of an application that reads a file sequentially.
 pub(super) const READ_AHEAD_BYTES: u32 = 1 << 20;
+/// From Linux `include/uapi/linux/fuse.h`.
+const FUSE_DEV_IOC_CLONE: libc::Ioctl = libc::_IOR::<u32>(229, 0);
 /// Where the kernel shows its FUSE connections.
 const CONTROL: &str = "/sys/fs/fuse/connections";
 
@@ -75,9 +77,19 @@ impl FuseDevice {
         Ok(Self { fd, namespace: pin_namespace()? })
     }
 
-    /// Returns the descriptors that a process must keep open to use the connection.
-    pub(super) fn descriptors(&self) -> [BorrowedFd<'_>; 2] {
-        [self.fd.as_fd(), self.namespace.as_fd()]
+    /// Returns the connection and its namespace for a process that sends notifications.
+    ///
+    /// The connection is a clone, if possible. The requests that this daemon has read then fail
+    /// when the daemon and the descriptor store are gone, even if a notification still waits for
+    /// them. Source: Linux `fs/fuse/dev.c` (`fuse_dev_release`).
+    pub(super) fn for_notifications(&self) -> std::io::Result<[OwnedFd; 2]> {
+        let original = self.fd.as_raw_fd();
+        let clone = rustix::fs::open("/dev/fuse", OFlags::RDWR | OFlags::CLOEXEC, Mode::empty());
+        let clone = clone.ok().filter(|clone| {
+            // SAFETY: the call only reads one integer, which outlives it.
+            unsafe { libc::ioctl(clone.as_raw_fd(), FUSE_DEV_IOC_CLONE, &raw const original) == 0 }
+        });
+        Ok([clone.map_or_else(|| self.fd.try_clone(), Ok)?, self.namespace.try_clone()?])
     }
 
     /// Returns the descriptor, for polling and for the descriptor store.

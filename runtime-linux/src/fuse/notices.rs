@@ -184,30 +184,28 @@ impl ServedFiles {
 
 #[cfg(test)]
 mod tests {
-    use std::{fs, num::NonZeroU16, path::Path, thread, time::Instant};
+    use std::{fs, num::NonZeroU16, os::fd::AsFd as _, path::Path, thread, time::Instant};
 
     use havre_core::config::module::WriteMode;
     use havre_harness::need;
+    use rustix::event::{PollFd, PollFlags};
 
     use super::*;
     use crate::{
-        fuse::{self, FuseSession, MountOptions, PassThrough, abi::ROOT},
+        fuse::{self, FuseSession, MountOptions, PassThrough, abi::ROOT, device::Received},
         storage::volume::testkit::until,
     };
 
     /// The kernel's shortest timeout, which is also the interval between its checks.
     const TIMEOUT_S: NonZeroU16 = NonZeroU16::new(15).expect("it is not zero");
 
-    #[test]
-    fn a_notification_that_outlives_its_daemon_does_not_hold_the_mount_for_good() {
-        need::root();
-        need::that(Path::new("/proc/sys/fs/fuse/max_request_timeout").exists(), "Linux 6.15");
-        let directory = tempfile::tempdir().expect("tempdir");
-        let path = directory.path().join("file");
+    /// Mounts a directory, and returns an open file and its node. A request waits to read the file.
+    fn with_locked_page(directory: &Path) -> (FuseSession, fs::File, u64) {
+        let path = directory.join("file");
         fs::write(&path, "content").expect("write");
         let options = MountOptions::new(0, WriteMode::Back);
         let options = MountOptions { request_timeout_s: Some(TIMEOUT_S), ..options };
-        let mut session = FuseSession::mount(directory.path(), options).expect("mount");
+        let mut session = FuseSession::mount(directory, options).expect("mount");
         let opening = thread::spawn(move || fs::File::open(path).expect("open"));
         while !opening.is_finished() {
             session.turn(&mut PassThrough);
@@ -217,6 +215,32 @@ mod tests {
         rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::WillNeed).expect("fadvise");
         let about = session.files.tree.stat_child(ROOT, b"file").expect("stat");
         let node = session.files.tree.number_of(&about);
+        (session, file, node)
+    }
+
+    #[test]
+    fn a_notification_does_not_wait_for_a_request_that_a_dead_daemon_has_read() {
+        need::root();
+        let directory = tempfile::tempdir().expect("tempdir");
+        let (session, _file, node) = with_locked_page(directory.path());
+        let (device, mut buffer) = (&session.files.device, vec![0; 2 << 20]);
+        until("the request", || matches!(device.receive(&mut buffer), Ok(Received::Request(_))));
+        let [connection, _namespace] = device.for_notifications().expect("descriptors");
+        drop(session);
+        let sent = CacheExpiry::Content { node, offset: 0, len: 0 }.send(connection.as_fd());
+        // If the request timeout had ended the wait, the connection would report an error.
+        let polled = &mut [PollFd::new(&connection, PollFlags::OUT)];
+        rustix::event::poll(polled, None).expect("poll");
+        fuse::unmount(directory.path()).expect("unmount");
+        assert_eq!((sent, polled[0].revents()), (Ok(()), PollFlags::OUT));
+    }
+
+    #[test]
+    fn a_notification_that_outlives_its_daemon_does_not_hold_the_mount_for_good() {
+        need::root();
+        need::that(Path::new("/proc/sys/fs/fuse/max_request_timeout").exists(), "Linux 6.15");
+        let directory = tempfile::tempdir().expect("tempdir");
+        let (mut session, _file, node) = with_locked_page(directory.path());
         session.files.notices.send(Notice::Outdated { node });
         let device = Arc::downgrade(&session.files.device);
         drop(session);

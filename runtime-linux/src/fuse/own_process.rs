@@ -62,9 +62,9 @@ impl<'a> MountCaller<'a> {
             let mut command = Command::new("/proc/self/exe");
             command.arg0("havre-mount").env(VARIABLE, "1").process_group(0);
             command.stdin(OwnedFd::from(far)).stdout(Stdio::null()).stderr(Stdio::null());
-            if let Some([connection, namespace]) = device.map(FuseDevice::descriptors) {
-                command.stdout(connection.try_clone_to_owned()?);
-                command.stderr(namespace.try_clone_to_owned()?);
+            if let Some(device) = device {
+                let [connection, namespace] = device.for_notifications()?;
+                command.stdout(connection).stderr(namespace);
             }
             let mut caller = Self::Process(command.spawn()?, BufReader::new(near));
             drop(command);
