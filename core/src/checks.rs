@@ -23,7 +23,10 @@ mod repair;
 pub mod restart_limit;
 pub mod settings;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    time::Duration,
+};
 
 use crate::{
     checks_record::{ChecksRecord, ChecksStatus},
@@ -55,6 +58,9 @@ const OP_BIT: u64 = 1 << 46;
 /// The maximum number of rule evaluations after one change. The limit is needed because rules that
 /// set resources could trigger each other for ever.
 const ROUNDS_MAX: u32 = 8;
+/// A failed write of the record is repeated at this interval, because an automatic start that the
+/// record lacks would not survive a reboot.
+const REWRITE_PERIOD: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone)]
 pub enum ChecksInput {
@@ -142,6 +148,8 @@ pub struct Checks {
     /// The unfinished writes of `record` to disk. Each may have a call that must wait for that
     /// write.
     writes: VecDeque<(OpId, Option<ModuleCall>)>,
+    /// Set if the last write of `record` has failed. The value is the time of the next attempt.
+    rewrite_at: Option<Instant>,
     /// The requests whose replies wait for `writes`.
     fulfilled: Vec<RequestId>,
     /// The running repair programs, each with the index of the checker that started it.
@@ -198,6 +206,7 @@ impl Checks {
             restart_limit,
             record,
             writes: VecDeque::new(),
+            rewrite_at: None,
             fulfilled: Vec::new(),
             handlers: BTreeMap::new(),
             tries: BTreeMap::new(),
@@ -285,7 +294,10 @@ impl Checks {
     fn completed(&mut self, now: Instant, op: OpId, outcome: Outcome, out: &mut Out<ChecksOutput>) {
         if let Some(place) = self.writes.iter().position(|(written, _)| *written == op) {
             let call = self.writes.remove(place).and_then(|(_, call)| call);
-            if let Outcome::Failed(error) = &outcome {
+            let has_failed = matches!(outcome, Outcome::Failed(_));
+            let earlier =
+                std::mem::replace(&mut self.rewrite_at, has_failed.then_some(now + REWRITE_PERIOD));
+            if let (Outcome::Failed(error), None) = (&outcome, earlier) {
                 let text = format!(
                     "cannot write to the state directory: {error}; the count of detected failures \
                      is not saved"
@@ -483,6 +495,12 @@ impl Machine for Checks {
         if self.deadline().is_none_or(|at| now < at) {
             return;
         }
+        if let Some(at) = self.rewrite_at.as_mut().filter(|at| now >= **at) {
+            *at = now + REWRITE_PERIOD;
+            if self.is_durable() {
+                self.persist(now, None, out);
+            }
+        }
         if self.restart_limit.retry(now) {
             let by = Actor::Retry;
             let call = ModuleCall { verb: ModuleAction::Start, by, services: None, wait: None };
@@ -493,7 +511,7 @@ impl Machine for Checks {
     }
 
     fn deadline(&self) -> Option<Instant> {
-        let checkers = earliest_of(&self.checkers);
+        let checkers = earliest(earliest_of(&self.checkers), self.rewrite_at);
         earliest(earliest(checkers, self.failover.deadline()), self.restart_limit.deadline())
     }
 }

@@ -78,7 +78,9 @@ impl Checks {
         out: &mut Out<ChecksOutput>,
     ) {
         self.restart_limit.enter(now, stage);
-        if stage == RetryStage::HasRole && !self.is_calling() && self.restart_limit.cancel_retry() {
+        let is_cancelled =
+            stage == RetryStage::HasRole && !self.is_calling() && self.restart_limit.cancel_retry();
+        if is_cancelled || self.rewrite_at.is_some() {
             self.persist(now, None, out);
         }
     }

@@ -144,6 +144,18 @@ fn a_full_disk_does_not_keep_an_application_from_being_repaired() {
 }
 
 #[test]
+fn a_failed_write_of_the_record_is_repeated_until_it_succeeds() {
+    let mut checks = fresh(ProcessAction::Restart);
+    feed(&mut checks, 0, primary());
+    feed(&mut checks, 1, process_count(1));
+    let (op, _) = write_of(&feed(&mut checks, 2, process_count(0))).expect("a write");
+    feed(&mut checks, 2, ChecksInput::Completed(op, Outcome::Failed("no space".to_owned())));
+    let (op, count) = write_of(&time_passes(&mut checks, 3)).expect("another write");
+    feed(&mut checks, 3, ChecksInput::Completed(op, Outcome::Done));
+    assert_eq!((count, write_of(&time_passes(&mut checks, 4))), (1, None));
+}
+
+#[test]
 fn the_fourth_detection_stops_the_module_and_an_administrator_resets_the_count() {
     let mut checks = fresh(ProcessAction::Restart);
     let mut verbs = Vec::new();
