@@ -199,6 +199,14 @@ fn a_failed_start_after_a_switchover_gives_the_verdict_not_running() {
 }
 
 #[test]
+fn a_long_start_is_blamed_on_the_primary_although_the_secondary_is_in_sync() {
+    let mut pair = TestCluster::pair(mirror(Policy::Lease));
+    pair.play("script = 'b', fault = 'start hangs'\norder = 'a', do = 'swap'");
+    pair.play("after = '2s', write = 'b'\nexpect = 'a SECOND Ready', within = '2s'");
+    assert_eq!(verdict(&pair, &[A, B]).cause, Cause::Changing { node: "b".to_owned() });
+}
+
+#[test]
 fn a_start_that_fails_in_a_restart_is_remembered() {
     let mut setup = mirror(Policy::Lease);
     setup.restart_limit.on_start_failure = StartFailure::Failover;

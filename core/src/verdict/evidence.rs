@@ -218,5 +218,9 @@ pub(super) fn standstill(members: &[&Member<'_>]) -> VerdictCause {
     if obstacles.iter().all(|cause| matches!(cause, VerdictCause::Stopped { .. })) {
         return VerdictCause::AllStopped;
     }
-    obstacles.into_iter().rev().max_by_key(VerdictCause::rank).unwrap_or(VerdictCause::AllStopped)
+    // A secondary can be in sync while the application is still starting on the primary.
+    let is_busy = members.iter().map(|it| it.shown != Some((State::Second, Phase::Ready)));
+    let worst =
+        obstacles.into_iter().zip(is_busy).rev().max_by_key(|(it, busy)| (it.rank(), *busy));
+    worst.map_or(VerdictCause::AllStopped, |(cause, _)| cause)
 }
