@@ -7,7 +7,7 @@
 //! identified by the mount that was used to open it.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     fmt, fs,
     path::{Path, PathBuf},
 };
@@ -134,31 +134,43 @@ pub(super) fn scan(
     own: &OwnProcesses,
     go_on: impl Fn() -> bool,
 ) -> Vec<ForeignProcess> {
-    let mut known: Vec<(PathBuf, AccessPaths)> = Vec::new();
+    scan_among(processes().take_while(|_| go_on()), places, own)
+}
+
+fn scan_among(
+    processes: impl Iterator<Item = PathBuf>,
+    places: &[FileSystemPlace],
+    own: &OwnProcesses,
+) -> Vec<ForeignProcess> {
+    let mut known: BTreeMap<PathBuf, AccessPaths> = BTreeMap::new();
     let mut users = Vec::new();
-    for process in processes() {
-        if !go_on() {
-            break;
-        }
+    for process in processes {
         let Ok(namespace) = fs::read_link(process.join("ns/mnt")) else { continue };
-        let at = known.iter().position(|(name, _)| *name == namespace).unwrap_or_else(|| {
-            known.push((namespace, ways(places, &process)));
-            known.len() - 1
-        });
-        let ways = &known[at].1;
+        // One mount table stands for all processes of a namespace, so it must be complete. A
+        // process that has just exited has no table, and one in a chroot sees only a part.
+        let Some(ways) = known.get(&namespace).cloned().or_else(|| ways(places, &process)) else {
+            continue;
+        };
+        if !known.contains_key(&namespace) && sees_all_mounts(&process) {
+            known.insert(namespace, ways.clone());
+        }
         if !ways.is_empty() && !own.has(&process) {
-            users.extend(user(process, ways));
+            users.extend(user(process, &ways));
         }
     }
     users
 }
 
-/// Returns the writable access paths that a process has to `places`.
-fn ways(places: &[FileSystemPlace], process: &Path) -> AccessPaths {
-    let mounts = mounts(process).unwrap_or_default();
+fn sees_all_mounts(process: &Path) -> bool {
+    fs::read_link(process.join("root")).is_ok_and(|root| root == Path::new("/"))
+}
+
+/// Returns the writable access paths that a process has to `places`, or `None` if it has exited.
+fn ways(places: &[FileSystemPlace], process: &Path) -> Option<AccessPaths> {
+    let mounts = mounts(process).ok()?;
     let found = places.iter().map(|place| place.ways(&mounts)).enumerate();
     let found = found.flat_map(|(number, ways)| ways.into_iter().map(move |way| (number, way)));
-    found.filter(|(_, way)| !way.read_only).collect()
+    Some(found.filter(|(_, way)| !way.read_only).collect())
 }
 
 fn pid(process: &Path) -> Option<u32> {
@@ -279,6 +291,7 @@ mod tests {
 
     use std::{
         fs::{File, OpenOptions},
+        os::unix::fs::symlink,
         process::{Child, Command, Stdio},
     };
 
@@ -344,6 +357,26 @@ mod tests {
         crate::storage::volume::testkit::until("the end of the first thread", has_ended);
         let places = [FileSystemPlace::beneath(place.path()).expect("a place")];
         assert_eq!(scan(&places, &OwnProcesses::with_descriptor_store(None), || true).len(), 1);
+    }
+
+    #[test]
+    fn a_process_that_exits_or_is_in_a_chroot_hides_no_other_process_of_its_namespace() {
+        let place = tempfile::tempdir().expect("a directory");
+        let inside = Running::start(|command| command.current_dir(&place));
+        let namespace = fs::read_link(inside.process().join("ns/mnt")).expect("its namespace");
+        let places = [FileSystemPlace::beneath(place.path()).expect("a place")];
+        let own = OwnProcesses::with_descriptor_store(None);
+        for (root, table) in [("/", None), ("/jail", Some(""))] {
+            let first = tempfile::tempdir().expect("a directory like those in /proc");
+            fs::create_dir(first.path().join("ns")).expect("mkdir");
+            symlink(&namespace, first.path().join("ns/mnt")).expect("a link");
+            symlink(root, first.path().join("root")).expect("a link");
+            if let Some(table) = table {
+                fs::write(first.path().join("mountinfo"), table).expect("write");
+            }
+            let processes = [first.path().to_owned(), inside.process()];
+            assert_eq!(scan_among(processes.into_iter(), &places, &own).len(), 1, "{root}");
+        }
     }
 
     #[test]
