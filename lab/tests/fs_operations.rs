@@ -643,6 +643,11 @@ fn every_operation_behaves_as_beneath_and_is_replicated_with_parallel_direct_wri
     compare("mirror-parallel-back");
 }
 
+#[test]
+fn every_operation_behaves_as_beneath_and_is_replicated_on_an_inherited_mount() {
+    compare("mirror-inherited-back");
+}
+
 /// Makes the kernel drop unused names and inodes from its caches (`drop_caches`, proc(5)).
 fn evict(mounted: &Path) {
     rustix::fs::syncfs(fs::File::open(mounted).expect("open")).expect("syncfs");

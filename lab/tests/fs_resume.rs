@@ -190,6 +190,11 @@ fn applications_see_no_error_when_the_daemon_is_killed_with_write_back() {
 }
 
 #[test]
+fn applications_see_no_error_when_the_daemon_is_killed_on_an_inherited_mount() {
+    survive("inherited-back");
+}
+
+#[test]
 fn applications_see_no_error_when_the_daemon_is_killed_with_write_through() {
     survive("through");
 }
@@ -204,7 +209,8 @@ fn a_daemon_that_is_killed_while_it_collects_the_cache_makes_way_for_the_next() 
     need::root();
     let top = temporary();
     let (mounted, _) = pair(top.path()).expect("fresh directories");
-    let served = ServedDirectory::start_held(&mounted, "ending-back", &top.path().join("holder"));
+    let served =
+        ServedDirectory::start_held(&mounted, "ending-inherited-back", &top.path().join("holder"));
     let mut file = fs::File::create(mounted.join("open")).expect("create");
     file.write_all(b"cached").expect("write");
     let command = mounted.with_file_name("end");

@@ -16,7 +16,8 @@
 //!
 //! Havre is the only writer to the backing directory, so the kernel may cache names, attributes and
 //! data indefinitely. The kernel opens files without sending requests, unless parallel direct
-//! writes are enabled. It also handles POSIX and `flock` locks by itself.
+//! writes are enabled. It also handles POSIX and `flock` locks by itself. Each `write` is a
+//! request, so that it gets the backing file system's own result ([`KernelCache`]).
 //!
 //! Another process can take over a session ([`FuseSession::resume`]) if it has the descriptors from
 //! [`FuseSession::parts`]. See [`crate::storage::descriptor_store`].
@@ -32,15 +33,14 @@ mod arena;
 mod attributes;
 mod beneath;
 mod buffers;
-mod change_times;
 mod descriptors;
 mod device;
 mod failure;
+mod holes;
 pub mod intercept;
 mod keeper;
 mod kept_back;
 mod loop_device;
-mod lost_writes;
 mod mount_calls;
 mod names;
 mod notices;
@@ -59,7 +59,6 @@ mod room;
 mod selinux;
 mod serve;
 mod syncfs;
-mod synchronous;
 mod times;
 mod tree;
 mod xattrs;
@@ -85,7 +84,6 @@ use self::{
     arena::InodeTable,
     buffers::{ReceiveBuffers, RequestBuffer},
     device::{FuseDevice, Received},
-    lost_writes::LostWrites,
     notices::NoticeSender,
     order::UnappliedOperations,
     perform::ActionOutcome,
@@ -93,7 +91,6 @@ use self::{
     room::SpaceWatch,
     serve::WRITE_BYTES_MAX,
     syncfs::PendingSyncs,
-    synchronous::SynchronousWrites,
     tree::InodeTree,
 };
 pub use self::{
@@ -104,7 +101,7 @@ pub use self::{
     },
     keeper::{DescriptorKeeper, NoKeeper},
     kept_back::CacheCollector,
-    options::MountOptions,
+    options::{KernelCache, MountOptions},
 };
 use crate::storage::volume::unnamed;
 
@@ -166,8 +163,6 @@ pub struct ServedFiles {
     foreign_warned: bool,
     notices: NoticeSender,
     room: SpaceWatch,
-    lost_writes: LostWrites,
-    synchronous: Option<SynchronousWrites>,
     /// Whether the last read of `/dev/fuse` found no request.
     lull: bool,
     /// Set when the session begins to shut down. From then on, the kernel's cache is still written
@@ -198,8 +193,8 @@ impl FuseSession {
         }
         let (checked, beneath) = beneath::open(directory)?;
         unnamed::clear(beneath.as_fd());
-        let tree =
-            InodeTree::new(options.root, beneath, InodeTable::create()?, options.descriptors_max)?;
+        let table = InodeTable::create(options.cache)?;
+        let tree = InodeTree::new(options.root, beneath, table, options.descriptors_max)?;
         let device = FuseDevice::open()?;
         let warnings = device.mount(directory, &checked, &source(options.owner))?;
         device::widen_read_ahead(directory);
@@ -217,13 +212,10 @@ impl FuseSession {
         if options.caches_writes() {
             tree.trust_kernel_with_times();
         }
-        let backing = tree.handle(ROOT).ok().filter(|_| options.caches_writes());
         let device = Arc::new(device);
         let files = ServedFiles {
             notices: NoticeSender::new(&device),
             room: SpaceWatch::new(),
-            lost_writes: LostWrites::default(),
-            synchronous: backing.and_then(|it| SynchronousWrites::watch(directory, &it)),
             lull: false,
             device,
             tree,

@@ -25,8 +25,8 @@ use havre_core::{
 };
 use havre_linux::{
     fuse::{
-        AppliedOperation, FuseSession, Interceptor, MountOptions, Operation, PassThrough,
-        ServedFiles, TurnOutcome, mounted_at, unmount,
+        AppliedOperation, FuseSession, Interceptor, KernelCache, MountOptions, Operation,
+        PassThrough, ServedFiles, TurnOutcome, mounted_at, unmount,
     },
     storage::{
         descriptor_store::{self, DescriptorStoreClient},
@@ -76,8 +76,10 @@ fn serve(directory: &Path, mode: &str, socket: &str) {
     let write = if mode.ends_with("back") { WriteMode::Back } else { WriteMode::Through };
     let direct =
         if mode.contains("parallel") { DirectWrites::Parallel } else { DirectWrites::Serial };
+    let cache =
+        if mode.contains("inherited") { KernelCache::Inherited } else { KernelCache::WriteThrough };
     let options =
-        MountOptions { direct, copy_range: mode == "copy", ..MountOptions::new(0, write) };
+        MountOptions { direct, cache, copy_range: mode == "copy", ..MountOptions::new(0, write) };
     let client = (!socket.is_empty())
         .then(|| DescriptorStoreClient::connect(Path::new(socket)).expect("holder"));
     let held = client.as_ref().and_then(|client| client.fetch(directory).expect("fetch"));
@@ -297,7 +299,7 @@ pub(crate) struct ServedDirectory {
 impl ServedDirectory {
     /// Mounts and serves `directory`. `mode` is `back`, `through` or `copy`. The modes
     /// `mirror-back` and `mirror-through` also replicate all changes to the sibling directory
-    /// `replica`.
+    /// `replica`. `inherited-back` mounts as release 0.3.0 did.
     pub(crate) fn start(directory: &Path, mode: &str) -> Self {
         Self::begin(directory, mode, None)
     }

@@ -22,8 +22,7 @@
       </interface_list>
     </vip>
     <rfs async="none" verify="30d">
-      <!-- Without a write-back cache, a full disk fails the write itself, which MyISAM relies on. -->
-      <replicated dir="%DIRECTORY%" mode="read_only" directwrites="parallel"/>
+      <replicated dir="%DIRECTORY%" mode="read_only"/>
     </rfs>
     <errd>
       <!-- Detects immediately that the server has exited. -->

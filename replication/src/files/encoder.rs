@@ -134,8 +134,8 @@ impl ChangeEncoder {
     }
 
     /// Records the modification time that an applied operation gave to the file. The time must be
-    /// sent with the operation, because no later change will carry it. Only a write through the
-    /// kernel's write-back cache is followed by a separate change of the time.
+    /// sent with the operation, because no later change will carry it. Only a write under
+    /// `write="back"` is followed by a separate change of the time.
     pub fn after(&mut self, ticket: RequestTicket, root: u8, id: FileId, modified: FileTime) {
         let target = AttributeTarget::Id(global(root, id));
         let times = ReplicatedChange::SetTimes { target, accessed: None, modified: Some(modified) };

@@ -15,7 +15,10 @@
 //! | u64 | node number | parent's node number |
 //! | u64 | lookup count | child's node number |
 //! | u64 | file ID | 0 |
-//! | bytes | generation | name |
+//! | bytes | generation (u32), then 1 if the file was read through the cache | name |
+//!
+//! The name of the memory file shows whether the mount is from release 0.3.0 or earlier. Those
+//! releases do not note reads.
 
 use std::{
     collections::BTreeMap,
@@ -24,6 +27,11 @@ use std::{
 
 use rustix::{fs::MemfdFlags, io::Errno};
 
+use super::KernelCache;
+use crate::storage::volume::fs::magic_path;
+
+const NAME: &str = "havre-nodes-2";
+const INHERITED_NAME: &str = "havre-nodes";
 const UNIT_BYTES: usize = 64;
 const FIXED_BYTES: usize = 32;
 const TAG_FREE: u8 = 0;
@@ -31,6 +39,7 @@ const TAG_NODE: u8 = 1;
 const TAG_NAME: u8 = 2;
 const COUNT_AT: u64 = 16;
 const FILE_AT: u64 = 24;
+const READ_AT: usize = FIXED_BYTES + 4;
 
 /// Position of a slot, in units.
 pub(super) type ArenaSlot = u32;
@@ -45,6 +54,7 @@ pub(super) struct NodeRow {
     pub(super) file: u64,
     /// The inode generation, or 0 if the row was written by a release without generations.
     pub(super) generation: u32,
+    pub(super) may_be_read: bool,
 }
 
 /// A name as stored in the table.
@@ -60,6 +70,7 @@ pub(super) struct NameRow {
 #[derive(Debug)]
 pub(super) struct InodeTable {
     memory: OwnedFd,
+    pub(super) cache: KernelCache,
     /// The first slot that has never been used.
     end: ArenaSlot,
     /// Free slots by their length in units.
@@ -67,9 +78,10 @@ pub(super) struct InodeTable {
 }
 
 impl InodeTable {
-    pub(super) fn create() -> Result<Self, Errno> {
-        let memory = rustix::fs::memfd_create("havre-nodes", MemfdFlags::CLOEXEC)?;
-        Ok(Self { memory, end: 0, free: BTreeMap::new() })
+    pub(super) fn create(cache: KernelCache) -> Result<Self, Errno> {
+        let name = if cache == KernelCache::Inherited { INHERITED_NAME } else { NAME };
+        let memory = rustix::fs::memfd_create(name, MemfdFlags::CLOEXEC)?;
+        Ok(Self { memory, cache, end: 0, free: BTreeMap::new() })
     }
 
     /// Reads the table that an earlier daemon left.
@@ -83,7 +95,10 @@ impl InodeTable {
                 more => have += more,
             }
         }
-        let mut arena = Self { memory, end: 0, free: BTreeMap::new() };
+        let name = rustix::fs::readlink(magic_path(memory.as_fd(), b""), Vec::new())?;
+        let is_inherited = !name.to_string_lossy().contains(NAME);
+        let cache = if is_inherited { KernelCache::Inherited } else { KernelCache::WriteThrough };
+        let mut arena = Self { memory, cache, end: 0, free: BTreeMap::new() };
         let (mut nodes, mut names) = (Vec::new(), Vec::new());
         while let Some(slot) = bytes.get(arena.end as usize * UNIT_BYTES..) {
             let Some(fixed) = slot.first_chunk::<FIXED_BYTES>() else { break };
@@ -106,6 +121,7 @@ impl InodeTable {
                         .get(FIXED_BYTES..FIXED_BYTES + 4)
                         .and_then(|bytes| Some(u32::from_ne_bytes(*bytes.first_chunk()?)))
                         .unwrap_or(0),
+                    may_be_read: is_inherited || slot.get(READ_AT) == Some(&1),
                 }),
                 TAG_NAME => {
                     let len = usize::from(u16::from_ne_bytes([fixed[2], fixed[3]]));
@@ -153,6 +169,10 @@ impl InodeTable {
 
     pub(super) fn set_generation(&self, slot: ArenaSlot, generation: u32) -> Result<(), Errno> {
         self.write(&generation.to_ne_bytes(), Self::position(slot) + FIXED_BYTES as u64)
+    }
+
+    pub(super) fn set_read(&self, slot: ArenaSlot) -> Result<(), Errno> {
+        self.write(&[1], Self::position(slot) + READ_AT as u64)
     }
 
     /// Frees a slot. `name` is the name that the slot holds, or empty for a node.
@@ -225,14 +245,27 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_later_daemon_learns_which_cache_the_mount_has() -> Result<(), Errno> {
+        for cache in [KernelCache::WriteThrough, KernelCache::Inherited] {
+            let mut arena = InodeTable::create(cache)?;
+            arena.add_node(12, 0o100_000, 5)?;
+            let (arena, nodes, _) = InodeTable::load(arena.memory)?;
+            assert_eq!(arena.cache, cache);
+            assert_eq!(nodes[0].may_be_read, cache == KernelCache::Inherited);
+        }
+        Ok(())
+    }
+
+    #[test]
     fn a_later_daemon_reads_what_an_earlier_one_wrote() -> Result<(), Errno> {
-        let mut arena = InodeTable::create()?;
+        let mut arena = InodeTable::create(KernelCache::WriteThrough)?;
         let node = arena.add_node(12, 0o100_000, 5)?;
         let short = arena.add_name(1, 12, b"a")?;
         let long = arena.add_name(1, 12, &[b'n'; 255])?;
         arena.set_lookups(node, 7)?;
         arena.set_file(node, 99)?;
         arena.set_generation(node, 6)?;
+        arena.set_read(node)?;
         arena.remove(short, b"a")?;
         let again = arena.add_name(5, 12, b"b")?;
         assert_eq!(again, short, "a freed slot is used again");
@@ -247,6 +280,7 @@ mod tests {
             lookups: 7,
             file: 99,
             generation: 6,
+            may_be_read: true,
         };
         assert_eq!(nodes, [row]);
         names.sort_by_key(|row| row.parent);

@@ -176,8 +176,13 @@ mod tests {
     fn a_file_without_a_name_stays_open_however_full_the_queue_is() {
         let dir = tempfile::tempdir().expect("tempdir");
         let root = OwnedFd::from(fs::File::open(dir.path()).expect("opens"));
-        let mut tree =
-            InodeTree::new(0, root, InodeTable::create().expect("memory"), 2).expect("a tree");
+        let mut tree = InodeTree::new(
+            0,
+            root,
+            InodeTable::create(crate::fuse::KernelCache::WriteThrough).expect("memory"),
+            2,
+        )
+        .expect("a tree");
         let learn = |tree: &mut InodeTree, name: &str| {
             fs::write(dir.path().join(name), name).expect("written");
             let about = tree.stat_child(super::super::abi::ROOT, name.as_bytes()).expect("there");

@@ -8,9 +8,9 @@
 //! closes every file that may have been written.
 //!
 //! An application that keeps writing must get an error, because its data would no longer be stored.
-//! If the kernel has no cached attributes for a file, it requests them before a write. The
-//! collector therefore invalidates the attributes of each file, and the session refuses all further
-//! requests for attributes. That refusal makes the write fail.
+//! That needs care on a mount with the write-back cache. If the kernel has no cached attributes for
+//! a file, it requests them before a write. The collector therefore invalidates the attributes of
+//! each file, and the session refuses all further requests for attributes, which fails the write.
 //!
 //! Sources: Linux `fs/fuse/file.c` (`fuse_flush`, `fuse_cache_write_iter`), `fs/fuse/inode.c`
 //! (`fuse_fh_to_dentry`), `fs/fs-writeback.c` (`sync_inodes_sb`); docs/internals/kernels.md.
@@ -56,6 +56,7 @@ pub(super) struct CollectionProgress {
 pub(super) struct KnownFiles {
     pub(super) directory: CString,
     pub(super) files: Vec<CachedFile>,
+    pub(super) caches_writes: bool,
 }
 
 /// Makes the kernel write back its cached data for the files of one mount.
@@ -83,6 +84,7 @@ impl FuseSession {
         KnownFiles {
             directory: CString::new(directory).unwrap_or_default(),
             files: self.files.tree.begin_flush(),
+            caches_writes: self.files.options.caches_writes(),
         }
     }
 }
@@ -123,6 +125,9 @@ impl CacheCollector {
         &self,
         files: impl Iterator<Item = &'a CachedFile>,
     ) -> Result<(), Errno> {
+        if !self.files.caches_writes {
+            return Ok(());
+        }
         let device = self.device.upgrade().ok_or(Errno::NODEV)?;
         let expire = |file: &CachedFile| match device.expire_attributes(file.number) {
             // The kernel has forgotten the file.

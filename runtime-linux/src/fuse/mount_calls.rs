@@ -54,21 +54,8 @@ pub(super) enum MountCall {
     CloseFiles,
     /// Reports any write that has failed since the mount was opened.
     Sync,
-    /// Sets or clears the mount option `sync`. A change syncs the mount.
-    SetSynchronous(bool),
     /// Wakes the serving thread with a request that is never answered from a cache.
     Wake,
-}
-
-fn set_synchronous(mount: &OwnedFd, wanted: bool) -> Result<(), Errno> {
-    use rustix::{fs::StatVfsMountFlags, mount::FsPickFlags};
-    if rustix::fs::fstatvfs(mount)?.f_flag.contains(StatVfsMountFlags::SYNCHRONOUS) == wanted {
-        return Ok(());
-    }
-    let flags = FsPickFlags::FSPICK_EMPTY_PATH | FsPickFlags::FSPICK_CLOEXEC;
-    let context = rustix::mount::fspick(mount, c"", flags)?;
-    rustix::mount::fsconfig_set_flag(&context, if wanted { "sync" } else { "async" })?;
-    rustix::mount::fsconfig_reconfigure(&context)
 }
 
 #[derive(Debug, Default)]
@@ -112,7 +99,6 @@ impl CallExecutor {
                 }
             }
             MountCall::Sync => rustix::fs::syncfs(self.mount()?)?,
-            MountCall::SetSynchronous(wanted) => set_synchronous(self.mount()?, *wanted)?,
             MountCall::Wake => rustix::fs::fstatfs(self.mount()?).map(drop)?,
         }
         Ok(Vec::new())

@@ -29,6 +29,7 @@ use super::{
     abi::ReplyEncoder as _,
     action::FileAction,
     device::{CacheExpiry, FuseDevice},
+    holes::HoleSearch,
     mount_calls::MountCall,
     own_process::MountCaller,
     tree::SharedDescriptor,
@@ -50,6 +51,8 @@ pub(super) enum Notice {
     AnswerWrite { unique: u64, written: u32, stale: InodeRange },
     /// Drops the bytes that a failed call may have changed, then replies with its error.
     AnswerFailure { unique: u64, error: Errno, stale: InodeRange },
+    /// Drops a hole from the page cache, then replies with the result of the search.
+    AnswerSeek { unique: u64, search: HoleSearch },
     /// A write of these bytes has failed, so neither server has them. Drops them from the page
     /// cache.
     Refused { stale: InodeRange },
@@ -128,6 +131,13 @@ fn send_burst(device: &FuseDevice, notices: impl Iterator<Item = Notice>) {
                 let (offset, len) = (bytes.start, bytes.end - bytes.start);
                 expire(CacheExpiry::Content { node: *node, offset, len })
             }
+            Notice::AnswerSeek { unique, search } => {
+                let found = search.run(|Range { start: offset, end }| {
+                    expire(CacheExpiry::Content { node: search.node, offset, len: end - offset })
+                });
+                answer_seek(device, *unique, found);
+                continue;
+            }
             &Notice::Outdated { node } => expire(CacheExpiry::Content { node, offset: 0, len: 0 }),
             &Notice::OutdatedName { parent, ref name, stays } => {
                 expire(CacheExpiry::Name { parent, name: name.clone(), stays })
@@ -152,7 +162,16 @@ fn answer(device: &FuseDevice, notice: &Notice) {
         let _ = device.reply(*unique, None, &body);
     } else if let Notice::AnswerFailure { unique, error, .. } = notice {
         let _ = device.reply(*unique, Some(*error), &[]);
+    } else if let Notice::AnswerSeek { unique, search } = notice {
+        answer_seek(device, *unique, search.run(|_| Err(Errno::AGAIN)));
     }
+}
+
+fn answer_seek(device: &FuseDevice, unique: u64, found: Result<u64, Errno>) {
+    let _ = match found {
+        Ok(offset) => device.reply(unique, None, &offset.to_ne_bytes()),
+        Err(error) => device.reply(unique, Some(error), &[]),
+    };
 }
 
 impl ServedFiles {

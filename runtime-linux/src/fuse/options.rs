@@ -4,14 +4,27 @@ use std::num::NonZeroU16;
 
 use havre_core::config::module::{DirectWrites, WriteMode};
 
+/// When the kernel passes a `write` on. This is fixed for the life of a mount.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum KernelCache {
+    /// Before the call returns.
+    WriteThrough,
+    /// As in the releases up to 0.3.0, whose mounts an updated daemon takes over. With their
+    /// default settings, the kernel passes writes on later, and so cannot report a full disk in
+    /// time (docs/adr/0032-no-write-back-cache.md).
+    Inherited,
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MountOptions {
     /// The index of the directory in the module's configuration. Every location in this mount has
     /// this index as its `root`.
     pub root: u8,
-    /// Whether writes may be cached until the next barrier, such as `fsync`.
+    /// Whether every write waits for the secondary, or only barriers such as `fsync`.
     pub write: WriteMode,
     pub direct: DirectWrites,
+    /// A resumed session ignores this field, and keeps the cache of its mount.
+    pub cache: KernelCache,
     /// The maximum number of descriptors to keep open. Default 4096.
     pub descriptors_max: usize,
     /// Whether `copy_file_range` is replicated as [one change] rather than as reads and writes. Off
@@ -34,6 +47,7 @@ impl MountOptions {
             root,
             write,
             direct: DirectWrites::Serial,
+            cache: KernelCache::WriteThrough,
             descriptors_max: 4096,
             copy_range: false,
             owner: 0,
@@ -42,9 +56,10 @@ impl MountOptions {
     }
 
     /// Returns whether the kernel's write-back cache is used. With this cache, the kernel maintains
-    /// file sizes and times itself. The cache is off if parallel direct writes are enabled, because
-    /// the kernel would not update the times for those writes.
+    /// file sizes and times itself.
     pub(super) fn caches_writes(self) -> bool {
-        self.write == WriteMode::Back && self.direct == DirectWrites::Serial
+        self.cache == KernelCache::Inherited
+            && self.write == WriteMode::Back
+            && self.direct == DirectWrites::Serial
     }
 }

@@ -63,7 +63,7 @@ impl FuseSession {
         if self.files.unapplied.is_empty() {
             return false;
         }
-        if matches!(header.opcode, op::FORGET | op::BATCH_FORGET | op::INTERRUPT | op::FLUSH) {
+        if matches!(header.opcode, op::FORGET | op::BATCH_FORGET | op::INTERRUPT) {
             return false;
         }
         if self.files.unapplied.moves_names() {

@@ -6,12 +6,13 @@
 //! Small pieces keep the folios small. docs/internals/replication.md has the measurements.
 
 use std::{
+    num::NonZeroU64,
     ops::Range,
     os::fd::{AsFd, AsRawFd as _},
     time::{Duration, Instant},
 };
 
-use rustix::io::Errno;
+use rustix::{fs::Advice, io::Errno};
 
 /// The maximum number of bytes that one system call writes.
 const PIECE_BYTES: usize = 64 << 10;
@@ -19,6 +20,8 @@ const PIECE_BYTES: usize = 64 << 10;
 /// stretch should take at most `START_MAX`.
 const STRETCH_BYTES: u64 = 4 << 20;
 const START_MAX: Duration = Duration::from_millis(10);
+/// The cache is dropped this far behind a stretch, because pages stay until the disk has them.
+const DROPPED_BYTES: u64 = 16 * STRETCH_BYTES;
 
 /// Writes `bytes` at `offset`. Returns the number of bytes written. If the write is incomplete,
 /// also returns the error.
@@ -54,7 +57,12 @@ impl EarlyWriting {
         let Some(stretch) = completed_stretch(offset, len) else { return };
         let begun = Instant::now();
         if self.paused_until.is_none_or(|until| begun >= until) {
-            start_writing(file, stretch);
+            start_writing(&file, stretch.clone());
+            // Readers use the mount's cache. A failure costs only memory.
+            let start = stretch.start.saturating_sub(DROPPED_BYTES);
+            if let Some(len) = NonZeroU64::new(stretch.start - start) {
+                let _ = rustix::fs::fadvise(&file, start, Some(len), Advice::DontNeed);
+            }
             let took = begun.elapsed();
             self.paused_until = (took > START_MAX).then(|| begun + 20 * took);
         }

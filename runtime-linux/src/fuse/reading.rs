@@ -73,7 +73,7 @@ impl ServedFiles {
     ) -> Result<Option<()>, Errno> {
         let (_, offset, size) = (reader.u64()?, reader.u64()?, reader.u32()? as usize);
         if reader.u32()? & DIRECT_LOCKOWNER == 0 {
-            self.tree.cached(node);
+            self.tree.cached(node)?;
         }
         let file = self.tree.handle(node)?;
         if size < LARGE_BYTES {

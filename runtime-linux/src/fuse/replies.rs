@@ -19,7 +19,6 @@ impl ServedFiles {
             Ok(ActionOutcome::Partly(error)) => Err(error),
             other => other,
         };
-        self.track_lost_writes(&operation, outcome.as_ref().err().copied());
         self.out.clear();
         let mut new_entry = None;
         if let (Some(unique), Ok(ActionOutcome::Count(written, _))) = (operation.unique, &outcome)

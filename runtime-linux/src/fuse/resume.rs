@@ -70,6 +70,7 @@ impl FuseSession {
         options: MountOptions,
     ) -> Result<Self, Errno> {
         let (arena, nodes, names) = InodeTable::load(parts.table)?;
+        let options = MountOptions { cache: arena.cache, ..options };
         let mut tree =
             InodeTree::new(options.root, parts.directory, arena, options.descriptors_max)?;
         tree.restore(nodes, names, orphans)?;

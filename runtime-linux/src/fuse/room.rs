@@ -8,7 +8,10 @@
 //! Sources: capabilities(7), credentials(7), `mke2fs -m`; Linux `fs/ext4/balloc.c`
 //! (`ext4_has_free_clusters`), `fs/quota/dquot.c` (`ignore_hardlimit`).
 
-use std::os::fd::AsFd;
+use std::{
+    os::fd::AsFd,
+    time::{Duration, Instant},
+};
 
 use rustix::{
     io::Errno,
@@ -18,12 +21,15 @@ use rustix::{
 
 /// If ordinary users have fewer free bytes than this, writes are made as the owner of the file.
 const SCARCE_BYTES: u64 = 64 << 20;
+/// An older figure of the free space is not trusted, because other programs use the disk too.
+const AGE_MAX: Duration = Duration::from_millis(50);
 
 /// Tracks how many bytes may be written before the free space is checked again. Quotas apply to
 /// this thread for as long as this value exists.
 #[derive(Debug)]
 pub(super) struct SpaceWatch {
     unobserved_bytes: u64,
+    observed: Instant,
 }
 
 impl Drop for SpaceWatch {
@@ -35,15 +41,18 @@ impl Drop for SpaceWatch {
 impl SpaceWatch {
     pub(super) fn new() -> Self {
         obey_quotas(true);
-        Self { unobserved_bytes: 0 }
+        Self { unobserved_bytes: 0, observed: Instant::now() }
     }
 
     /// Returns whether the free space for ordinary users is low after `bytes` more are written.
     pub(super) fn is_scarce(&mut self, backing: impl AsFd, bytes: u64) -> bool {
-        if let Some(left) = self.unobserved_bytes.checked_sub(bytes) {
+        if let Some(left) = self.unobserved_bytes.checked_sub(bytes)
+            && self.observed.elapsed() < AGE_MAX
+        {
             self.unobserved_bytes = left;
             return false;
         }
+        self.observed = Instant::now();
         let Some(free) = free_bytes(backing) else { return false };
         // Check again after only a quarter of the spare space is used, because other processes
         // write to the same disk.
@@ -108,9 +117,12 @@ mod tests {
         let free = free_bytes(&backing).expect("statvfs");
         let mut room = SpaceWatch::new();
         assert_eq!(room.is_scarce(&backing, 1), free < SCARCE_BYTES + 1);
-        room.unobserved_bytes = 10;
+        (room.unobserved_bytes, room.observed) = (10, Instant::now() + Duration::from_hours(1));
         assert!(!room.is_scarce(&backing, 7));
         assert_eq!(room.unobserved_bytes, 3);
+        room.observed = Instant::now() - AGE_MAX;
+        room.is_scarce(&backing, 1);
+        assert_ne!(room.unobserved_bytes, 2, "an old figure is renewed");
         assert!(room.is_scarce(&backing, u64::MAX), "more than any disk has");
     }
 

@@ -52,11 +52,9 @@ impl ServedFiles {
                 return None;
             }
             op::INTERRUPT => return None,
-            op::GETATTR => {
-                let about =
-                    self.report_lost_writes(&header, request).and_then(|()| self.stat(node));
-                about.map(|about| put_answer(&mut self.out, &self.tree.as_reported(node, about)))
-            }
+            op::GETATTR => self.stat(node).map(|about| {
+                put_answer(&mut self.out, &self.tree.as_reported(node, about));
+            }),
             op::STATX => self.stat(node).map(|about| {
                 put_statx(&mut self.out, &self.tree.as_reported(node, about));
             }),
@@ -67,7 +65,7 @@ impl ServedFiles {
             op::STATFS => self.stat_file_system(),
             op::GETXATTR => self.get_xattr(node, reader),
             op::LISTXATTR => self.list_xattr(node, reader),
-            op::LSEEK => self.seek(node, reader),
+            op::LSEEK => self.seek(node, header.unique, reader).transpose()?,
             op::IOCTL => self.control(node, reader),
             op::INIT => {
                 self.device.refuse_interrupts(header.unique);
@@ -78,7 +76,6 @@ impl ServedFiles {
             // No sync is needed, because the shutdown syncs anyway.
             op::SYNCFS => Ok(()),
             op::OPEN if self.serves_opens => self.open(reader),
-            op::FLUSH if self.options.caches_writes() => self.report_lost_writes(&header, request),
             // After one `ENOSYS`, the kernel no longer sends these requests, which saves their
             // round trips.
             op::OPEN | op::OPENDIR | op::FLUSH => Err(Errno::NOSYS),
@@ -295,26 +292,6 @@ impl ServedFiles {
         } else {
             self.out.extend_from_slice(&value[..len]);
         }
-    }
-
-    fn seek(&mut self, node: u64, reader: &mut RequestReader<'_>) -> Result<(), Errno> {
-        const DATA: u32 = 3;
-        const HOLE: u32 = 4;
-        // The page cache may hold data where the backing file still has a hole. So reply with
-        // `ENOSYS`. The kernel then reports the whole file as data, which is always safe.
-        if self.options.caches_writes() {
-            return Err(Errno::NOSYS);
-        }
-        let (_, offset, whence) = (reader.u64()?, reader.u64()?, reader.u32()?);
-        let to = match whence {
-            DATA => SeekFrom::Data(offset),
-            HOLE => SeekFrom::Hole(offset),
-            _ => return Err(Errno::INVAL),
-        };
-        let handle = self.tree.handle(node)?;
-        let found = rustix::fs::seek(&*handle, to)?;
-        self.out.put64(found);
-        Ok(())
     }
 
     fn control(&mut self, node: u64, reader: &mut RequestReader<'_>) -> Result<(), Errno> {

@@ -79,9 +79,9 @@ impl FuseSession {
         let requests = std::mem::take(&mut self.syncs.waiting);
         let collection = Arc::new(Collection { requests, result: OnceLock::new() });
         let (files, device) = (self.known_files(), Arc::downgrade(&self.files.device));
-        let (own, caches_writes) = (Arc::clone(&collection), self.files.options.caches_writes());
+        let own = Arc::clone(&collection);
         let thread = std::thread::Builder::new().name("havre-syncfs".to_owned());
-        match thread.spawn(move || own.run(files, caches_writes, &device)) {
+        match thread.spawn(move || own.run(files, &device)) {
             Ok(_) => self.syncs.collection = Some(collection),
             Err(_) => collection.fail(&self.files.device, Errno::AGAIN),
         }
@@ -91,8 +91,7 @@ impl FuseSession {
 impl Collection {
     fn run(
         &self,
-        KnownFiles { directory, files }: KnownFiles,
-        caches_writes: bool,
+        KnownFiles { directory, files, caches_writes }: KnownFiles,
         device: &Weak<FuseDevice>,
     ) {
         let (mut caller, open) = (MountCaller::start(None), MountCall::OpenMount(directory));

@@ -2,13 +2,10 @@
 //! file's data and then reports the file's time. This code records those times and later sets them
 //! on the backing files.
 
-use std::path::Path;
-
 use super::{
     FuseSession, ServedFiles,
     abi::{IN_HEADER_BYTES, RequestHeader, RequestReader, fattr, op},
     attributes,
-    change_times::ChangeTimeTable,
     intercept::Interceptor,
     notices::Notice,
     prepare,
@@ -19,20 +16,6 @@ use super::{
 const GROWN_BYTES_MIN: u32 = 16 << 10;
 
 impl FuseSession {
-    /// Keeps the kernel's change times (`ctime`) in the table at `path`, so that they survive a
-    /// remount.
-    pub fn keep_change_times(&mut self, path: &Path) {
-        if !self.files.options.caches_writes() {
-            return;
-        }
-        match ChangeTimeTable::open(path, self.files.options.root) {
-            Ok(table) => self.files.tree.keep_change_times(table),
-            Err(error) => {
-                tracing::warn!(%error, "change times will not survive a remount")
-            }
-        }
-    }
-
     /// Submits the deferred modification times, and makes the descriptor store read its queued
     /// messages. Call this about once a second, and before a clean shutdown.
     pub fn settle(&mut self, interceptor: &mut impl Interceptor) {
@@ -48,7 +31,8 @@ impl FuseSession {
             if let Some(operation) = self.files.prepare_times(node) {
                 interceptor.submit(&mut self.files, operation);
             }
-            if self.files.tree.take_grown_bytes(node) >= GROWN_BYTES_MIN {
+            let has_grown = self.files.tree.take_grown_bytes(node) >= GROWN_BYTES_MIN;
+            if has_grown && self.files.options.caches_writes() {
                 self.files.notices.send(Notice::Grown { node });
             }
         }

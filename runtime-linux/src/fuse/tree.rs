@@ -39,7 +39,6 @@ use self::{flushing::CacheState, times::FileTimes};
 use super::{
     abi::ROOT,
     arena::{ArenaSlot, InodeTable},
-    change_times::ChangeTimeTable,
     descriptors::{
         DescriptorFate, DescriptorQueue, QueuePlace, open_entry, stat_entry, stat_handle,
     },
@@ -133,7 +132,6 @@ pub(super) struct InodeTree {
     /// The nodes that have a deferred modification time.
     noted: Vec<u64>,
     kernel_keeps_times: bool,
-    change_times: Option<ChangeTimeTable>,
     /// Nodes that are kept although the kernel has forgotten them, oldest first.
     idle: VecDeque<u64>,
     gone: Vec<DroppedInode>,
@@ -174,7 +172,6 @@ impl InodeTree {
             descriptors: DescriptorQueue::new(descriptors_max),
             noted: Vec::new(),
             kernel_keeps_times: false,
-            change_times: None,
             idle: VecDeque::new(),
             gone: Vec::new(),
             pinned: 0,

@@ -524,8 +524,7 @@ static REPLICATED: E = E::new("replicated", "Names one directory to replicate.")
             ValueKind::Choice(&["serial", "parallel"]),
             "serial",
             "With `parallel`, several threads may write to one file concurrently with `O_DIRECT`, \
-             but every `open` and every buffered write is slower. Linux only (Havre's own \
-             attribute).",
+             but every `open` is slower. Linux only (Havre's own attribute).",
         ),
     ])
     .children(&[&NOTREPLICATED, &TOCHECK]);

@@ -31,8 +31,7 @@ impl InodeTree {
                 self.next_file = self.next_file.max(id.0 + 1);
             }
             let node = FileInode::new(row.kind, row.slot, row.generation);
-            // An earlier daemon may have let the kernel read the file into its cache.
-            let read_at = self.lulls;
+            let read_at = if row.may_be_read { self.lulls } else { 0 };
             // Every change gives its file an ID.
             let cache = if file.is_some() { CacheState::Written } else { CacheState::Clean };
             let node = FileInode { lookups: row.lookups, file, cache, read_at, ..node };

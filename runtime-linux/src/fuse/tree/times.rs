@@ -3,14 +3,13 @@
 //!
 //! The kernel first writes a file's data back, which changes the backing file's times. Only later
 //! does it report its own times. An application must not see the backing file's interim times.
-//! Replies therefore carry the kernel's times for as long as the node (FUSE inode) is known. A
-//! [`ChangeTimeTable`] preserves the change time after the node is forgotten.
+//! Replies therefore carry the kernel's times for as long as the node (FUSE inode) is known.
 
 use havre_core::replication::record::FileTime;
 use rustix::fs::Statx;
 
 use super::{FileInode, InodeTree, REGULAR};
-use crate::fuse::{action::NotedTime, change_times::ChangeTimeTable};
+use crate::fuse::action::NotedTime;
 
 /// A time in nanoseconds since 1970. It is packed into one word to save memory, because each node
 /// stores three times.
@@ -81,10 +80,6 @@ impl InodeTree {
     /// Records that the kernel maintains the times of regular files itself.
     pub(in crate::fuse) const fn trust_kernel_with_times(&mut self) {
         self.kernel_keeps_times = true;
-    }
-
-    pub(in crate::fuse) fn keep_change_times(&mut self, table: ChangeTimeTable) {
-        self.change_times = Some(table);
     }
 
     fn timed(&mut self, number: u64) -> Option<&mut FileInode> {
@@ -173,12 +168,6 @@ impl InodeTree {
             node.times.changed = CompactTime::of(time);
         }
         node.times.beneath = CompactTime::new(about.stx_ctime.tv_sec, about.stx_ctime.tv_nsec);
-        let FileTimes { changed, beneath, .. } = node.times;
-        if let Some(table) = &self.change_times
-            && changed != CompactTime::UNKNOWN
-        {
-            table.remember(about.stx_ino, beneath.0, changed.0);
-        }
     }
 
     /// Returns a node's attributes as they are reported to the kernel.
@@ -199,9 +188,7 @@ impl InodeTree {
             // The kernel gets these times now, and maintains them itself from here on.
             None => {
                 times.modified = CompactTime::new(about.stx_mtime.tv_sec, about.stx_mtime.tv_nsec);
-                let table = self.change_times.as_ref();
-                let reported = table.and_then(|table| table.recall(about.stx_ino, beneath.0));
-                times.changed = reported.map_or(beneath, CompactTime);
+                times.changed = beneath;
                 times.beneath = beneath;
             }
         }

@@ -113,11 +113,17 @@ impl InodeTree {
     }
 
     /// Records that the kernel has read the file's content into its cache.
-    pub(in crate::fuse) fn cached(&mut self, number: u64) {
-        let now = self.lulls;
-        if let Some(node) = self.nodes.get_mut(&number) {
-            node.read_at = now;
+    pub(in crate::fuse) fn cached(&mut self, number: u64) -> Result<(), Errno> {
+        let Some(node) = self.nodes.get_mut(&number) else { return Ok(()) };
+        if node.read_at == 0 {
+            self.arena.set_read(node.slot)?;
         }
+        node.read_at = self.lulls;
+        Ok(())
+    }
+
+    pub(in crate::fuse) fn was_read(&self, number: u64) -> bool {
+        self.nodes.get(&number).is_some_and(|node| node.read_at > 0)
     }
 
     /// Returns whether the kernel's cache may hold data that a write has just replaced.

@@ -40,7 +40,8 @@ pub(super) fn open(
 ) -> Result<FuseSession, VolumeError> {
     let mut session = mount_or_resume(settings, directory, options)?;
     hold(settings, directory, &mut session);
-    session.keep_change_times(&settings.state_dir.join(format!("{}.ctimes", settings.module)));
+    // Release 0.3.0 kept this cache of up to 64 MiB.
+    let _ = std::fs::remove_file(settings.state_dir.join(format!("{}.ctimes", settings.module)));
     Ok(session)
 }
 

@@ -119,8 +119,7 @@ impl SourceDataPath {
 
     fn time_to_ship(&mut self, root: u8, applied: &AppliedOperation) -> Option<(FileId, FileTime)> {
         let sets = |change: &ReplicatedChange| matches!(change, ReplicatedChange::SetTimes { .. });
-        // With the write-back cache, the kernel maintains the times of written files and reports
-        // them later.
+        // With `write="back"`, the session sends the times of written files once a second.
         let reported_later = |change: &ReplicatedChange| {
             self.write == WriteMode::Back && matches!(change, ReplicatedChange::Write { .. })
         };

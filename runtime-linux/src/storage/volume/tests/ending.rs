@@ -14,7 +14,10 @@ use havre_core::{
 };
 use havre_harness::need;
 use havre_runtime::volume::syncfs_is_barrier;
-use rustix::mm::{MapFlags, ProtFlags};
+use rustix::{
+    fs::SeekFrom,
+    mm::{MapFlags, ProtFlags},
+};
 
 use super::{Pair, ended, pattern};
 use crate::storage::volume::testkit::{Tree, assert_equal, until};
@@ -37,7 +40,7 @@ fn write_pages(path: &Path) -> File {
 /// request. The kernel may delay writing them back until they are unmapped.
 struct Mapped {
     start: *mut u8,
-    _file: File,
+    file: File,
 }
 
 impl Mapped {
@@ -56,7 +59,7 @@ impl Mapped {
             // SAFETY: the address is within the mapping, which no other code uses.
             unsafe { start.add(page * PAGE).write(page as u8 | 1) };
         }
-        Self { start, _file: file }
+        Self { start, file }
     }
 }
 
@@ -113,6 +116,18 @@ fn syncfs_saves_what_was_written_to_files_that_are_still_open() {
         }
         drop((mapped, written));
         pair.assert_equal_at_the_end();
+    }
+}
+
+#[test]
+fn a_search_for_holes_finds_what_a_mapping_has_written() {
+    need::root();
+    let pair = Pair::running(BarrierAcknowledgement::Received, WriteMode::Back);
+    for (to, expected) in [(SeekFrom::Data(0), 0), (SeekFrom::Hole(0), Mapped::LEN as u64)] {
+        let mapped = Mapped::new(&pair.source.path(&expected.to_string()));
+        assert_eq!(rustix::fs::seek(&mapped.file, to), Ok(expected));
+        mapped.file.write_all_at(b"far", 1 << 30).expect("write");
+        assert_eq!(rustix::fs::seek(&mapped.file, SeekFrom::Data(1 << 29)), Ok(1 << 30));
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::{
     fs::{self, File},
+    io::{ErrorKind, Write as _},
     os::unix::fs::{FileExt as _, PermissionsExt as _, fchown},
     process::{Command, Stdio},
 };
@@ -13,7 +14,7 @@ use havre_core::{
 use havre_harness::need;
 use havre_replication::fs::{ITSELF, set_xattrs};
 use rustix::{
-    fs::{FallocateFlags, StatVfsMountFlags, XattrFlags},
+    fs::{FallocateFlags, XattrFlags},
     io::Errno,
 };
 
@@ -59,7 +60,7 @@ fn after_a_call_fails_halfway_the_cache_and_both_copies_agree() {
 }
 
 #[test]
-fn a_tool_that_has_lost_cached_writes_fails_and_keeps_its_original() {
+fn a_tool_that_fills_the_disk_fails_and_keeps_its_original() {
     need::root();
     let (disk, outside) = (SmallDisk::new(16 << 20), tempfile::tempdir().expect("tempdir"));
     let (pair, original) = (served_from(&disk), outside.path().join("original"));
@@ -69,40 +70,36 @@ fn a_tool_that_has_lost_cached_writes_fails_and_keeps_its_original() {
         shell.args(["-c", script]).arg(&original).current_dir(&pair.source.dir);
         shell.stderr(Stdio::null()).status().expect("sh is there").success()
     };
-    assert!(!succeeds("mv $0 copy") && original.exists(), "`futimens` takes the kernel's error");
+    assert!(!succeeds("mv $0 copy") && original.exists());
     assert!(succeeds("head -c 1000 $0 >copy"), "the file is whole again");
     assert!(succeeds("timeout 60 cp /dev/zero --sparse=never endless; [ $? = 1 ]"), "no error");
 }
 
 #[test]
-fn a_writer_that_closes_long_after_its_write_was_lost_gets_the_error() {
+fn a_log_holds_exactly_the_appends_that_a_full_disk_has_accepted() {
     need::root();
-    let disk = SmallDisk::new(16 << 20);
-    let pair = served_from(&disk);
-    // The readers take the kernel's error, and the first error after the period.
-    let script = "(head -c 24M /dev/zero; sleep 1; head -c 0 f; sleep 6; head -c 0 f; sleep 6) | \
-                  dd of=f bs=24M iflag=fullblock";
-    let mut shell = Command::new("sh");
-    shell.args(["-c", script]).current_dir(&pair.source.dir).stderr(Stdio::null());
-    assert!(!shell.status().expect("sh is there").success());
-}
-
-#[test]
-fn on_a_nearly_full_disk_the_write_itself_fails() {
-    need::root();
-    let disk = SmallDisk::new(16 << 20);
-    let pair = served_from(&disk);
-    let [file, filler] =
-        ["f", "filler"].map(|it| File::create(pair.source.path(it)).expect("create"));
-    let mount = || rustix::fs::statvfs(&pair.source.dir).expect("statvfs");
-    let is_synchronous = || mount().f_flag.contains(StatVfsMountFlags::SYNCHRONOUS);
-    let bytes = mount().f_bavail * mount().f_frsize - (1 << 20);
-    rustix::fs::fallocate(&filler, FallocateFlags::empty(), 0, bytes).expect("fallocate");
-    until("synchronous writes", is_synchronous);
-    let error = file.write_all_at(&pattern(4 << 20, 1), 0).expect_err("there is no room");
-    assert_eq!(error.kind(), std::io::ErrorKind::StorageFull);
-    filler.set_len(0).and(file.set_len(0)).and(file.sync_all()).expect("truncate");
-    until("cached writes", || !is_synchronous());
+    for (mib, program) in [(16, "mkfs.ext4"), (120, "mkfs.btrfs")] {
+        let disk = SmallDisk::formatted(mib << 20, program, &["-q"]);
+        let pair = served_from(&disk);
+        let (path, filler) = (pair.source.path("log"), disk.mount.join("filler"));
+        write_synced(&filler, &pattern(4 << 20, 0));
+        let mut log = File::options().create(true).append(true).open(&path).expect("create");
+        let (record, mut accepted) = (pattern(50_001, 1), Vec::new());
+        let error = loop {
+            match log.write(&record) {
+                Ok(len) => accepted.extend_from_slice(&record[..len]),
+                Err(error) => break error,
+            }
+            assert!(accepted.len() as u64 <= mib << 20, "more was accepted than fits: {program}");
+        };
+        assert_eq!(error.kind(), ErrorKind::StorageFull);
+        fs::remove_file(filler).expect("unlink");
+        until("room for an append", || log.write_all(b"!").is_ok());
+        accepted.push(b'!');
+        log.sync_all().expect("nothing that was accepted is lost");
+        assert!(fs::read(pair.target.path("log")).expect("read") == accepted, "{program}");
+        assert!(fs::read(&path).expect("read") == accepted, "{program}");
+    }
 }
 
 #[test]
