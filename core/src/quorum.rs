@@ -45,7 +45,7 @@ use crate::{
     machine::{Machine, Out, earliest},
     mutant::{self, Mutant},
     time::{Instant, lengthened_by_drift},
-    wire::message::{WitnessAnswer, WitnessReply, WitnessRequest},
+    wire::message::{WitnessAnswer, WitnessReply, WitnessRequest, WitnessVerb},
 };
 
 pub use self::vocabulary::{
@@ -63,6 +63,7 @@ enum QuorumStage {
 #[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
 struct Attempt {
     forced: bool,
+    history: Vec<Generation>,
     began: Instant,
     until: Instant,
     refusal: QuorumRefusal,
@@ -240,7 +241,15 @@ impl Quorum {
                 if now < self.witness_from(attempt) {
                     return;
                 }
-                self.lease.acquire_request(now, attempt.forced)
+                self.lease.acquire_request(now, attempt.forced).map(|verb| match verb {
+                    WitnessVerb::Acquire { lease_ms, forced: false } => {
+                        WitnessVerb::AcquireWithHistory {
+                            lease_ms,
+                            history: attempt.history.clone(),
+                        }
+                    }
+                    forced => forced,
+                })
             }
             QuorumStage::Held => self.lease.renew_request(now),
             QuorumStage::Idle => None,
@@ -377,7 +386,7 @@ impl Machine for Quorum {
 
     fn handle(&mut self, now: Instant, input: QuorumInput, out: &mut Out<QuorumAction>) {
         match input {
-            QuorumInput::Acquire { generation, forced } => {
+            QuorumInput::Acquire { generation, forced, history } => {
                 if self.wanted() {
                     return;
                 }
@@ -388,6 +397,7 @@ impl Machine for Quorum {
                 };
                 self.stage = QuorumStage::Acquiring(Attempt {
                     forced,
+                    history,
                     began: now,
                     until: now + self.config.attempt,
                     refusal,

@@ -113,8 +113,11 @@ fn witness_reply() -> impl Strategy<Value = WitnessReply> {
 fn quorum_input() -> impl Strategy<Value = quorum::QuorumInput> {
     use quorum::QuorumInput;
     prop_oneof![
-        (generation(), any::<bool>())
-            .prop_map(|(generation, forced)| QuorumInput::Acquire { generation, forced }),
+        (generation(), any::<bool>()).prop_map(|(generation, forced)| QuorumInput::Acquire {
+            generation,
+            forced,
+            history: vec![generation]
+        }),
         generation().prop_map(QuorumInput::CommitStandalone),
         generation().prop_map(QuorumInput::RecordBoth),
         Just(QuorumInput::Release),

@@ -137,7 +137,7 @@ impl Lease {
             WitnessVerb::Renew { epoch, .. } | WitnessVerb::Release { epoch } => {
                 (Some(*epoch), None)
             }
-            WitnessVerb::Acquire { .. } => (None, None),
+            WitnessVerb::Acquire { .. } | WitnessVerb::AcquireWithHistory { .. } => (None, None),
         };
         self.asked.push_back(SentRequest { nonce, sent: now, epoch, record });
     }

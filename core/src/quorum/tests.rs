@@ -31,7 +31,11 @@ fn asking(run: u64) -> (Quorum, u64) {
     quorum.handle(at(10), QuorumInput::PeerAlive(true), &mut out);
     let (creator, origin) = (NodeId(0), Origin::Failover);
     let generation = Generation { number: 2, creator, nonce: 7, origin };
-    quorum.handle(at(10), QuorumInput::Acquire { generation, forced: false }, &mut out);
+    quorum.handle(
+        at(10),
+        QuorumInput::Acquire { generation, forced: false, history: Vec::new() },
+        &mut out,
+    );
     let asked = out.drain().find_map(|action| match action {
         QuorumAction::Claim(claim) => Some(claim.nonce),
         _ => None,

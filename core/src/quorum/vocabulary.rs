@@ -31,6 +31,8 @@ pub enum QuorumInput {
         generation: Generation,
         /// Whether an administrator forced the promotion.
         forced: bool,
+        /// The generations whose acknowledged writes the local copy holds, if it is consistent.
+        history: Vec<Generation>,
     },
     /// The primary wants to begin this generation without its peer.
     CommitStandalone(Generation),

@@ -243,15 +243,30 @@ impl WitnessEntry {
                 self.unheard = 0;
                 self.before = None;
             }
-            WitnessVerb::Acquire { forced, .. }
+            WitnessVerb::Acquire { .. } | WitnessVerb::AcquireWithHistory { .. }
                 if self.record.holder.is_some_and(|holder| holder != from)
                     && !self.remaining(now, started).is_zero()
-                    && (*forced || self.record.in_sync.contains(&from)) =>
+                    && self.is_eligible(from, verb) =>
             {
                 self.rival = Some(now);
             }
             _ => {}
         }
+    }
+
+    /// Returns whether a node that asks for the lease is forced or has every acknowledged write.
+    fn is_eligible(&self, from: NodeId, verb: &WitnessVerb) -> bool {
+        self.record.in_sync.contains(&from)
+            || match verb {
+                WitnessVerb::Acquire { forced, .. } => *forced,
+                // To continue without that copy again, the primary would have recorded another
+                // generation here, or that copy would have been recorded as outdated.
+                WitnessVerb::AcquireWithHistory { history, .. } => {
+                    self.record.generation.is_some_and(|it| history.contains(&it))
+                        && !mutant::active(Mutant::WitnessIgnoresHistory)
+                }
+                _ => false,
+            }
     }
 
     /// Returns whether the holder must yield to another node that is waiting for the lease. The
@@ -278,8 +293,9 @@ impl WitnessEntry {
 
     fn judge(&self, now: Instant, started: Instant, from: NodeId, verb: &WitnessVerb) -> Judgement {
         match verb {
-            WitnessVerb::Acquire { lease_ms, forced } => {
-                self.judge_acquire(now, started, from, *lease_ms, *forced)
+            WitnessVerb::Acquire { lease_ms, .. }
+            | WitnessVerb::AcquireWithHistory { lease_ms, .. } => {
+                self.judge_acquire(now, started, from, *lease_ms, verb)
             }
             WitnessVerb::Renew { lease_ms, epoch } if self.held_before(from, *epoch) => {
                 self.judge_earlier(now, started, *lease_ms)
@@ -327,8 +343,9 @@ impl WitnessEntry {
         started: Instant,
         from: NodeId,
         lease_ms: u32,
-        forced: bool,
+        verb: &WitnessVerb,
     ) -> Judgement {
+        let forced = matches!(verb, WitnessVerb::Acquire { forced: true, .. });
         let record = &self.record;
         let remaining = self.remaining(now, started);
         // The recorded holder never has to wait, because the old lease is its own.
@@ -346,7 +363,7 @@ impl WitnessEntry {
             let remaining_ms = record.lease_ms_max.max(1);
             return Judgement::Answer(WitnessAnswer::RefusedStarting { remaining_ms });
         }
-        if record.generation.is_some() && !record.in_sync.contains(&from) && !forced {
+        if record.generation.is_some() && !self.is_eligible(from, verb) {
             return Judgement::Answer(WitnessAnswer::RefusedNotInSync {
                 in_sync: record.in_sync.clone(),
             });

@@ -17,7 +17,7 @@ use crate::{
     ids::{ClusterId, NodeId},
     wire::{
         message::Message,
-        older::{HEARTBEAT_TAG, OlderHeartbeat},
+        older::{HEARTBEAT_TAG, OlderHeartbeat, older_request},
         version::{OURS, VERSION_NEWEST, VersionMismatch, VersionRange},
     },
 };
@@ -147,6 +147,10 @@ pub fn encode(version: u8, message: &Message) -> Result<Vec<u8>, MessageTooLarge
         }
         Message::Heartbeat(heartbeat) if version == 2 => {
             bincode::serde::encode_to_vec(OlderHeartbeat::new(heartbeat, |it| it), config)
+        }
+        Message::Witness { module, request } if version < 3 => {
+            let request = older_request(request);
+            bincode::serde::encode_to_vec(Message::Witness { module: *module, request }, config)
         }
         _ => bincode::serde::encode_to_vec(message, config),
     };

@@ -245,6 +245,10 @@ pub enum WitnessVerb {
         /// The epoch (the number) of the lease to release.
         epoch: Epoch,
     },
+    /// Requests the lease for a consistent copy with this history. If it includes the recorded
+    /// generation, the node counts as in sync, because the witness has only missed its resync.
+    /// Before protocol version 3, a plain `Acquire` is sent instead.
+    AcquireWithHistory { lease_ms: u32, history: Vec<Generation> },
 }
 
 impl WitnessVerb {

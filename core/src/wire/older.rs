@@ -1,9 +1,9 @@
-//! The encoding of mirror heartbeats in protocol versions 1 and 2. Each later version has appended
-//! one field to the summary of a mirror.
+//! The encoding of messages in protocol versions 1 and 2. Each later version has appended a field
+//! to the summaries in heartbeats.
 
 use serde::{Deserialize, Serialize};
 
-use super::message::{Heartbeat, MirrorSummary, ServingFitness};
+use super::message::{Heartbeat, MirrorSummary, ServingFitness, WitnessRequest, WitnessVerb};
 use crate::{
     generation::{Editions, Lineage},
     ids::{Incarnation, ModuleId},
@@ -72,4 +72,15 @@ impl<Tail> OlderHeartbeat<Tail> {
             modules: modules.into_iter().map(summary).collect(),
         }
     }
+}
+
+/// Returns the request that a witness of version 1 or 2 understands.
+pub(super) fn older_request(request: &WitnessRequest) -> WitnessRequest {
+    let verb = match request.verb.clone() {
+        WitnessVerb::AcquireWithHistory { lease_ms, .. } => {
+            WitnessVerb::Acquire { lease_ms, forced: false }
+        }
+        verb => verb,
+    };
+    WitnessRequest { verb, ..*request }
 }

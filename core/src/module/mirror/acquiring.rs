@@ -31,6 +31,14 @@ impl Mirror {
         self.runner.record_writer.durable().lineage.successor(self.settings.node, nonce, origin)
     }
 
+    /// Returns the history with which this node may correct the witness's record. A membership
+    /// change relies on that record as it is.
+    pub(super) fn proven_history(&self) -> Vec<Generation> {
+        let lineage = self.lineage();
+        let counts = lineage.copy == CopyState::Consistent && self.restraint == Default::default();
+        lineage.current.into_iter().chain(lineage.ancestors).filter(|_| counts).collect()
+    }
+
     pub(super) fn acquire(
         &mut self,
         now: Instant,

@@ -146,7 +146,7 @@ impl Mirror {
             None => return,
             Some(AwaitedProof::Promotion { generation, forced }) => (
                 matches!(self.mode, MirrorMode::Acquiring { .. } | MirrorMode::Resuming { .. }),
-                QuorumInput::Acquire { generation, forced },
+                QuorumInput::Acquire { generation, forced, history: self.proven_history() },
             ),
             Some(AwaitedProof::Standalone(generation)) => {
                 (self.awaits_generation(), QuorumInput::CommitStandalone(generation))

@@ -192,6 +192,15 @@ fn versions_2_and_3_only_append_a_field_to_each_mirror_of_a_heartbeat() {
     assert_eq!(understood(1), Ok(Message::Heartbeat(without)));
 }
 
+#[test]
+fn an_older_witness_is_asked_for_the_lease_without_a_history() {
+    let verb = WitnessVerb::AcquireWithHistory { lease_ms: 9, history: vec![generation(4)] };
+    let request = WitnessRequest { nonce: 7, incarnation: Incarnation(5), verb };
+    let message = Message::Witness { module: ModuleId(2), request };
+    let found = [2, 3].map(|version| hex(&encode(version, &message).expect("small")));
+    assert_eq!(found, ["03020705000900", "030207050409010401fd080706050403020101"]);
+}
+
 const GOLDEN_1: [&str; 6] = [
     "0005fb2c010106fb2b010101fbedfe03020101010100010301fd080706050403020101010201fd0807060504030201\
      01030101000101000101",
