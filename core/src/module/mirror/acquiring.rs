@@ -84,6 +84,14 @@ impl Mirror {
             out.push(MirrorAction::Quorum(quorum::QuorumInput::Release));
             return self.give_up(now, from, self.wait_with_wrong_data(RESTORED), out);
         }
+        let offers_data =
+            self.failback.is_some() && from == State::Wait && self.peer_is_available();
+        // The lease may have been wanted only to resynchronise a peer that has left since.
+        let obstacle = self.holding_rule().or_else(|| self.dependency.clone());
+        if let Some(reason) = obstacle.filter(|_| from == State::Wait && !offers_data) {
+            out.push(MirrorAction::Quorum(quorum::QuorumInput::Release));
+            return self.give_up(now, from, reason, out);
+        }
         let before = self.prepared(epoch, recorded, &mut generation, out);
         let reason = match by {
             Actor::NoHeartbeat => StateReason::NoHeartbeatOfPrimary,
@@ -92,7 +100,7 @@ impl Mirror {
             _ => StateReason::UpToDate,
         };
         self.transition(now, MirrorMode::Promoting { from, link: None }, reason, out);
-        if self.failback.is_some() && from == State::Wait && self.peer_is_available() {
+        if offers_data {
             return self.begin(now, procedure::offer_data(before, generation), out);
         }
         if self.starts_for_failback() && from == State::Wait {

@@ -9,6 +9,7 @@ use crate::{
         decide::{Decision, RoleFacts, decide},
         procedure::StopGoal,
     },
+    mutant::{self, Mutant},
     quorum::policy::PolicyKind,
     status::{Phase, State, WaitReason},
     time::Instant,
@@ -20,9 +21,24 @@ const WAIT_LIMIT: u32 = 4;
 
 impl Mirror {
     fn decision(&self, now: Instant) -> Decision {
-        if let Some(reason) = &self.runner.held {
-            return Decision::Wait(reason.clone());
+        let Some(reason) = &self.runner.held else { return self.free_decision(now) };
+        let offers_data =
+            self.holding_rule().is_some() && self.failback.is_some() && self.peer_is_available();
+        match offers_data.then(|| self.free_decision(now)) {
+            Some(promotion @ Decision::Promote(_)) => promotion,
+            _ => Decision::Wait(reason.clone()),
         }
+    }
+
+    /// Returns the failover rule that keeps this node waiting, if the node may resynchronise its
+    /// peer meanwhile. Without `maxloop_retry`, a rule also keeps the data path closed.
+    pub(super) fn holding_rule(&self) -> Option<WaitReason> {
+        let may_offer = self.settings.retries && !mutant::active(Mutant::HeldNodeKeepsData);
+        self.runner.held.clone().filter(|it| may_offer && matches!(it, WaitReason::Rule { .. }))
+    }
+
+    /// Returns the decision of a node that no failover rule holds back.
+    fn free_decision(&self, now: Instant) -> Decision {
         let record = self.runner.record_writer.durable();
         let lineage = self.lineage();
         let decision = decide(&RoleFacts {
@@ -67,7 +83,7 @@ impl Mirror {
         if self.recheck_if_due(now, out) {
             return;
         }
-        if let Some(reason) = self.application_obstacle() {
+        if let Some(reason) = self.application_obstacle().or_else(|| self.holding_rule()) {
             self.offers_data(now, StopGoal::Wait(reason));
         }
         match self.decision(now) {
