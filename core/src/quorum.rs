@@ -157,6 +157,10 @@ impl Quorum {
         self.held() && self.asks_witness() && !self.lease.is_on_record()
     }
 
+    pub fn witness_is_overdue(&self, now: Instant) -> bool {
+        self.held() && self.asks_witness() && now >= self.lease.witness_until()
+    }
+
     pub fn asks_witness(&self) -> bool {
         self.config.kind == PolicyKind::Lease
     }

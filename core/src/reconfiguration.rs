@@ -9,7 +9,7 @@
 //! ```
 //!
 //! **Agreement** ([`voting`]). The node that an administrator asks proposes the layout, and commits
-//! it by storing it once every remaining member has agreed. A vote changes nothing on the voter, so
+//! it by storing it once every remaining member has agreed. A vote stores nothing on the voter, so
 //! a node that dies before the commit leaves the cluster as it was. A node objects while it has a
 //! proposal of its own, so two administrators cannot both commit. Members then pass the committed
 //! layout on to each other.
@@ -37,7 +37,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use self::voting::{AskedVote, Proposal};
+use self::voting::{AskedVote, EarlyParting, Proposal};
 pub use self::voting::{ChangeRefusal, missing_address, witness_reply};
 use crate::{
     config::layout::{ClusterLayout, LayoutEdit, LayoutEditError, LayoutId},
@@ -235,6 +235,7 @@ pub struct Reconfiguration {
     /// The progress of the other members with the newest layout.
     others: BTreeMap<NodeId, LayoutStage>,
     restraint: NodeRestraint,
+    early_parting: Option<EarlyParting>,
     /// The modules that were stopped for the change, and must be started after it.
     stopped: BTreeSet<ModuleId>,
     /// What the change is waiting for on this node.
@@ -260,6 +261,7 @@ impl Reconfiguration {
             },
             others: BTreeMap::new(),
             restraint,
+            early_parting: None,
             stopped: BTreeSet::new(),
             waiting_for: None,
             switched_at: None,
@@ -300,7 +302,9 @@ impl Reconfiguration {
     }
 
     fn is_changing(&self) -> bool {
-        self.stage < LayoutStage::Applied || self.restraint != NodeRestraint::default()
+        self.stage < LayoutStage::Applied
+            || self.restraint != NodeRestraint::default()
+            || self.early_parting.is_some()
     }
 
     /// Returns the other members of `layout` that this node can reach with the layout in use.
@@ -416,7 +420,7 @@ impl Machine for Reconfiguration {
             (Input::Propose { base, layout }, None) => self.propose(now, base, layout, out),
             (Input::Received { from, message }, None) => self.received(from, message, out),
             (Input::Surveyed(survey), Some(AwaitedResult::Vote(asked))) => {
-                self.vote(&asked, &survey, out);
+                self.vote(now, &asked, &survey, out);
             }
             (Input::Surveyed(survey), Some(AwaitedResult::Progress)) => {
                 self.advance(now, &survey, out);
@@ -444,12 +448,14 @@ impl Machine for Reconfiguration {
         self.step_at = now + STEP_PERIOD;
         self.pursue_proposal(now, out);
         self.stop_awaiting_leavers(now, out);
+        self.repeat_own_vote(out);
         if self.is_changing() && self.awaited.is_none() {
+            self.early_parting.take_if(|it| it.is_over(now));
             self.restraint.is_held = self.record.is_held();
             self.restraint.may_witness_differ = self.record.may_witness_differ();
             self.awaited = Some(AwaitedResult::Progress);
             let layout = self.record.newest().clone();
-            out.push(ReconfigurationAction::Survey(self.restraint.clone(), layout));
+            out.push(ReconfigurationAction::Survey(self.whole_restraint(), layout));
         }
     }
 

@@ -129,6 +129,7 @@ impl MirrorModule {
         status.epoch = self.quorum.epoch();
         if let Some(safeguards) = &mut status.safeguards {
             safeguards.witness_behind = self.quorum.witness_is_behind();
+            safeguards.witness_overdue = self.quorum.witness_is_overdue(now);
             safeguards.peer_overdue = self.membership.is_overdue(now);
         }
         for peer in &mut status.peers {

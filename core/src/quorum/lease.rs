@@ -92,6 +92,10 @@ impl Lease {
         self.until().before(self.length / 8)
     }
 
+    pub fn witness_until(&self) -> Instant {
+        self.witness_until
+    }
+
     pub fn epoch(&self) -> Option<Epoch> {
         self.epoch
     }

@@ -293,7 +293,7 @@ impl Reconfiguration {
         }
         self.running = self.record.applied.clone();
         self.restraint.parted.clear();
-        (self.step_at, self.switched_at) = (now, None);
+        (self.step_at, self.switched_at, self.early_parting) = (now, None, None);
         for module in std::mem::take(&mut self.stopped) {
             out.push(ReconfigurationAction::Command(module, ModuleCommand::Start));
         }

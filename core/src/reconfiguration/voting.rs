@@ -15,7 +15,8 @@ use crate::{
         layout::{ClusterLayout, LayoutId},
         module::{QuorumPolicy, ServiceMode},
     },
-    ids::NodeId,
+    effect::NodeRestraint,
+    ids::{ModuleId, NodeId},
     machine::Out,
     mutant::{self, Mutant},
     time::Instant,
@@ -67,7 +68,58 @@ pub(super) struct AskedVote {
     pub(super) layout: ClusterLayout,
 }
 
+/// The mirrors that part before this node agrees to replace their silent witness. Each becomes the
+/// last man standing, and so outlives a secondary that dies before the new witness is in use. They
+/// lose no protection, because no failover is possible without the witness.
+#[derive(Debug, Clone)]
+pub(super) struct EarlyParting {
+    mirrors: BTreeSet<ModuleId>,
+    begun: Instant,
+}
+
+impl EarlyParting {
+    /// Returns whether the change has been refused, or has had the time to part the mirrors itself.
+    pub(super) fn is_over(&self, now: Instant) -> bool {
+        now >= self.begun + VOTE_LIMIT * 2
+    }
+}
+
 impl Reconfiguration {
+    pub(super) fn whole_restraint(&self) -> NodeRestraint {
+        let mut restraint = self.restraint.clone();
+        restraint.parted.extend(self.early_parting.iter().flat_map(|it| &it.mirrors));
+        restraint
+    }
+
+    /// Returns whether this node's agreement must wait for an [`EarlyParting`].
+    fn parts_early(&mut self, now: Instant, layout: &ClusterLayout, survey: &NodeSurvey) -> bool {
+        if let Some(early) = &self.early_parting {
+            return !survey.has_parted && now < early.begun + VOTE_LIMIT / 2;
+        }
+        if layout.0.shares_member(&self.running.0, NodeId::WITNESS) {
+            return false;
+        }
+        let statuses = self.affected(survey, layout).map(|it| &it.module.status);
+        let exposed = statuses.filter(|status| {
+            status.safeguards.as_ref().is_some_and(|it| it.replicated && it.witness_overdue)
+        });
+        let mirrors = BTreeSet::from_iter(exposed.map(|status| status.module));
+        self.early_parting = (!mirrors.is_empty()).then_some(EarlyParting { mirrors, begun: now });
+        self.early_parting.is_some()
+    }
+
+    pub(super) fn repeat_own_vote(&mut self, out: &mut Out<ReconfigurationAction>) {
+        if let Some(Proposal { base, layout, missing, .. }) = &self.proposal
+            && missing.contains(&self.node)
+            && self.awaited.is_none()
+        {
+            self.asked_to_vote(
+                AskedVote { from: self.node, base: *base, layout: layout.clone() },
+                out,
+            );
+        }
+    }
+
     pub(super) fn propose(
         &mut self,
         now: Instant,
@@ -104,7 +156,7 @@ impl Reconfiguration {
             out.push(ReconfigurationAction::Decided(layout.id(), Err(refusal)));
         }
         let Some(Proposal { base, layout, missing, leavers, .. }) = &self.proposal else { return };
-        for to in missing.union(leavers).copied() {
+        for to in missing.union(leavers).copied().filter(|it| *it != self.node) {
             let (base, layout) = (*base, Box::new(layout.clone()));
             let message = ReconfigurationMessage::Propose { base, layout };
             out.push(ReconfigurationAction::Send { to, message });
@@ -126,17 +178,21 @@ impl Reconfiguration {
     }
 
     pub(super) fn asked_to_vote(&mut self, asked: AskedVote, out: &mut Out<ReconfigurationAction>) {
-        out.push(ReconfigurationAction::Survey(self.restraint.clone(), asked.layout.clone()));
+        out.push(ReconfigurationAction::Survey(self.whole_restraint(), asked.layout.clone()));
         self.awaited = Some(AwaitedResult::Vote(asked));
     }
 
     pub(super) fn vote(
         &mut self,
+        now: Instant,
         asked: &AskedVote,
         survey: &NodeSurvey,
         out: &mut Out<ReconfigurationAction>,
     ) {
         let (id, objection) = (asked.layout.id(), self.objection(asked, survey));
+        if objection.is_none() && self.parts_early(now, &asked.layout, survey) {
+            return;
+        }
         if asked.from != self.node {
             let message = ReconfigurationMessage::Vote { id, objection };
             return out.push(ReconfigurationAction::Send { to: asked.from, message });

@@ -27,6 +27,9 @@ pub struct MirrorSafeguards {
     /// Whether this primary is still waiting for the witness to confirm which nodes are in sync.
     /// Until that confirmation, the witness may refuse a failover.
     pub witness_behind: bool,
+    /// Whether this node is primary although the witness's grant of the lease has expired.
+    #[serde(default)]
+    pub witness_overdue: bool,
     /// Whether files are replicated.
     pub replicated: bool,
     /// Whether this node takes over automatically, according to the configuration and the

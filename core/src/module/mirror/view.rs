@@ -202,7 +202,8 @@ impl Mirror {
             },
             // The node fills in this field from the cluster configuration.
             witness_switched_off: false,
-            // `module/pair.rs` fills in these two fields from the quorum and the membership.
+            // `module/pair.rs` fills in these three fields from the quorum and the membership.
+            witness_overdue: false,
             witness_behind: false,
             peer_overdue: false,
             replicated: self.settings.procedure_options.replicated,
