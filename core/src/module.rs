@@ -4,6 +4,7 @@
 //! A module is either a mirror ([`pair`]) or a farm ([`farm`]). In both cases, the module's checks
 //! ([`watch`]) run alongside.
 
+pub mod client_network;
 mod configure;
 pub mod decide;
 pub mod farm;
@@ -33,6 +34,7 @@ use crate::{
 pub use crate::effect::ModuleSetup;
 
 use self::{
+    client_network::ClientNetworkProbes,
     farm::FarmModule,
     pair::MirrorModule,
     watch::{CheckedModule, ChecksRequest, ModuleChecks, ModuleFacts},
@@ -141,6 +143,7 @@ enum MirrorOrFarm {
 pub struct Module {
     kind: MirrorOrFarm,
     watch: ModuleChecks,
+    clients: ClientNetworkProbes,
 }
 
 impl Module {
@@ -171,7 +174,17 @@ impl Module {
         let watch = ModuleChecks::new(NumberedModule { id, setup }, &links, beginning, now);
         // The module is not started yet and requests no effects, so the output can be dropped.
         watch.introduce(now, &mut kind, &mut Out::new());
-        Self { kind, watch }
+        let clients = ClientNetworkProbes::new(
+            NumberedModule { id, setup },
+            cluster,
+            beginning.last_number,
+            now,
+        );
+        Self { kind, watch, clients }
+    }
+
+    fn next_network_probe(&self) -> Option<Instant> {
+        self.clients.deadline().filter(|_| self.shown().0 != State::Stop)
     }
 
     /// Returns the summary of a mirror for heartbeats, or `None` for a farm.
@@ -334,7 +347,15 @@ impl Machine for Module {
     type Action = Effect;
 
     fn handle(&mut self, now: Instant, input: ModuleInput, out: &mut Out<Effect>) {
-        let Self { kind, watch } = self;
+        let Self { kind, watch, clients } = self;
+        if let ModuleInput::Completed(op, outcome) = &input
+            && let Some(reach) = clients.completed(now, *op, outcome)
+        {
+            return match kind {
+                MirrorOrFarm::Mirror(pair) => pair.note_client_reach(now, reach),
+                MirrorOrFarm::Farm(farm) => farm.note_client_reach(reach),
+            };
+        }
         match &input {
             ModuleInput::Watch(_) => {}
             ModuleInput::Completed(op, _) if ModuleChecks::owns(*op) => {}
@@ -368,7 +389,7 @@ impl Machine for Module {
     }
 
     fn handle_timeout(&mut self, now: Instant, out: &mut Out<Effect>) {
-        let Self { kind, watch } = self;
+        let Self { kind, watch, .. } = self;
         let due = |deadline: Option<Instant>| deadline.is_some_and(|at| now >= at);
         match kind {
             MirrorOrFarm::Mirror(pair) if due(pair.deadline()) => pair.handle_timeout(now, out),
@@ -377,6 +398,9 @@ impl Machine for Module {
         }
         watch.settle(now, kind, out);
         watch.handle_timeout(now, kind, out);
+        if due(self.next_network_probe()) {
+            self.clients.send(out);
+        }
     }
 
     fn deadline(&self) -> Option<Instant> {
@@ -384,6 +408,6 @@ impl Machine for Module {
             MirrorOrFarm::Mirror(pair) => pair.deadline(),
             MirrorOrFarm::Farm(farm) => farm.deadline(),
         };
-        earliest(kind, self.watch.deadline())
+        earliest(kind, earliest(self.watch.deadline(), self.next_network_probe()))
     }
 }

@@ -73,6 +73,13 @@ pub enum Probe {
         /// The name of the program in the module's `bin` directory.
         exec: String,
     },
+    /// Tests whether any host replies on each network that has a virtual IP, and on which this node
+    /// and another member have an address.
+    ClientNetwork {
+        virtual_ips: Vec<IpAddr>,
+        /// The addresses of all nodes and of the witness.
+        members: Vec<IpAddr>,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -187,6 +187,7 @@ fn summary() -> impl Strategy<Value = MirrorSummary> {
                 can_start: b[0],
                 has_room: b[1],
                 reaches_witness: b[2],
+                clients: Default::default(),
             }),
         }
     })
@@ -301,6 +302,7 @@ fn farm_input() -> impl Strategy<Value = NodeInput> {
         state: if b[2] { State::Up } else { State::Stop },
         phase: if b[2] { Phase::Ready } else { Phase::NotReady },
         ready: b[2],
+        clients: Default::default(),
         listening: b[1],
         draining: b[3],
         hears: if b[4] { MemberSet(7) } else { hears },

@@ -56,7 +56,8 @@ pub(crate) const KNOWN: [(Mutant, u64); 28] = [
 
 /// The bugs that random plans do not expose. They appear only if the module has checkers, or if a
 /// particular fault persists. Each bug is listed with a scenario that exposes it.
-const BY_SCENARIO: [(Mutant, &str); 30] = [
+const BY_SCENARIO: [(Mutant, &str); 31] = [
+    (Mutant::ClientNetworkIgnored, "unattended/card-of-the-primary-hangs"),
     (Mutant::HeldNodeKeepsData, "unattended/held-node-passes-its-data-on"),
     (Mutant::WitnessIgnoresHistory, "unattended/witness-misses-a-resync"),
     (Mutant::LastManOutlastsResync, "unattended/last-man-needs-the-lease-again"),

@@ -49,6 +49,7 @@ impl Module {
         if let MirrorOrFarm::Mirror(pair) = &mut self.kind {
             pair.switch_layout(now, module.setup, local, arrived, out);
         }
+        self.clients.configure(module, local.cluster);
         if self.busy().is_none() {
             self.configure(now, module, local, out);
         }
@@ -79,6 +80,7 @@ impl Module {
                 farm.configure(NumberedModule { id, setup }, LocalNode { cluster, node })
             }
         }
+        self.clients.configure(NumberedModule { id, setup }, cluster);
         let links = setup.config.link_labels();
         self.watch.configure(now, setup, &links, &mut self.kind, out);
     }

@@ -40,13 +40,14 @@ use crate::{
     membership::link::HeartbeatOutcome,
     module::{
         ModuleInput, ModuleStart,
+        client_network::{CUT_OFF, ReachComparison},
         record::{CommandNumbers, RecordWriter},
         runner::{ModuleKind, ProcedureRunner},
     },
     mutant::{self, Mutant},
     status::{DrainState, Phase, State, StateReason, WaitReason},
     time::Instant,
-    wire::message::FarmSummary,
+    wire::message::{ClientReach, FarmSummary},
 };
 
 pub use self::settings::FarmSettings;
@@ -74,6 +75,7 @@ pub struct FarmModule {
     roster: Roster,
     shares: FilterState,
     view: FarmView,
+    clients: ReachComparison,
     /// Whether the application is running and may receive clients.
     open: bool,
     drain: DrainState,
@@ -119,6 +121,7 @@ impl FarmModule {
             roster: Roster::new(&settings),
             shares: FilterState::new(&settings, beginning.last_number),
             view: FarmView::default(),
+            clients: ReachComparison::default(),
             open: false,
             drain: DrainState::No,
             drain_stops: false,
@@ -150,6 +153,11 @@ impl FarmModule {
         if self.wake(now) {
             self.settle(now, out);
         }
+    }
+
+    /// Takes effect with the next heartbeat of another member.
+    pub fn note_client_reach(&mut self, reach: ClientReach) {
+        self.clients.own = reach;
     }
 
     fn procedure_options(&self) -> FarmProcedureOptions {
@@ -296,7 +304,10 @@ impl FarmModule {
         if self.runner.sequence.is_some() {
             return;
         }
-        let wait_reason = self.runner.held.clone().or_else(|| self.conflict());
+        let serving = self.roster.counted().filter(|(_, summary)| summary.ready);
+        self.clients.compare(now, serving.map(|(_, summary)| summary.clients));
+        let cut_off = self.clients.is_cut_off(now).then(|| WaitReason::Address(CUT_OFF.to_owned()));
+        let wait_reason = self.runner.held.clone().or_else(|| self.conflict()).or(cut_off);
         match (&self.mode, wait_reason) {
             (FarmMode::Waiting(WaitReason::Address(_)), _) if self.evaluate_at.is_some() => {}
             (FarmMode::Waiting(known), Some(reason)) if *known == reason => {}

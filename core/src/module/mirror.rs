@@ -61,6 +61,7 @@ use crate::{
     machine::{Out, earliest},
     module::{
         ModuleStart,
+        client_network::ReachComparison,
         decide::RequestedRole,
         procedure::StopGoal,
         record::{CommandNumbers, RecordWriter},
@@ -260,6 +261,7 @@ pub struct Mirror {
     edition: EditionWatch,
     restraint: MirrorRestraint,
     reach: NetworkReach,
+    clients: ReachComparison,
     /// Since when clients would be better served by the peer.
     handicapped_since: Option<Instant>,
     /// Set while a primary that has lost its secondary begins no generation, because nothing is
@@ -328,6 +330,7 @@ impl Mirror {
             edition: EditionWatch::default(),
             restraint: MirrorRestraint::default(),
             reach: NetworkReach::default(),
+            clients: ReachComparison::default(),
             handicapped_since: None,
             idle_until: None,
             dependency: None,
@@ -364,6 +367,7 @@ impl Mirror {
     /// Does the work that depends on the current state rather than on a particular input. This
     /// function is called after every input and every timeout.
     fn settle(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
+        self.compare_client_reach(now);
         self.obey_restraint(now, out);
         self.end_idleness_if_due(now);
         self.pursue_failback(now, out);

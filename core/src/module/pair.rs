@@ -25,7 +25,7 @@ use crate::{
     rng::Rng,
     status::{ModuleStatus, Phase, State},
     time::Instant,
-    wire::message::{Message, MirrorSummary},
+    wire::message::{ClientReach, Message, MirrorSummary},
 };
 
 /// The maximum number of outputs that one input may cause. Exceeding it indicates a bug in Havre.
@@ -216,6 +216,10 @@ impl MirrorModule {
         let all_links = self.link_names.iter().all(|(link, _)| self.membership.link_up(*link));
         let witness = witness && self.asks_witness();
         self.mirror.set_reach(mirror::NetworkReach { witness, all_links });
+    }
+
+    pub fn note_client_reach(&mut self, now: Instant, reach: ClientReach) {
+        self.mirror.note_client_reach(now, reach);
     }
 
     pub fn asks_witness(&self) -> bool {

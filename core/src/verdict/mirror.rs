@@ -165,6 +165,9 @@ fn weakness(primary: &Member<'_>, other: &Member<'_>) -> Option<VerdictCause> {
     if let Some(problem) = other.safeguards().and_then(problem) {
         return Some(VerdictCause::Trouble { node, problem });
     }
+    if let Some(problem) = primary.safeguards().and_then(|own| own.address_problem.clone()) {
+        return Some(VerdictCause::Trouble { node: primary.name(), problem });
+    }
     primary.defect().or_else(|| other.defect())
 }
 

@@ -17,7 +17,7 @@ use crate::{
     ids::{ClusterId, NodeId},
     wire::{
         message::Message,
-        older::{HEARTBEAT_TAG, OlderHeartbeat, older_request},
+        older::{FARMS_TAG, HEARTBEAT_TAG, OlderFarmHeartbeat, OlderHeartbeat, older_request},
         version::{OURS, VERSION_NEWEST, VersionMismatch, VersionRange},
     },
 };
@@ -148,6 +148,9 @@ pub fn encode(version: u8, message: &Message) -> Result<Vec<u8>, MessageTooLarge
         Message::Heartbeat(heartbeat) if version == 2 => {
             bincode::serde::encode_to_vec(OlderHeartbeat::new(heartbeat, |it| it), config)
         }
+        Message::Farms(heartbeat) if version < 3 => {
+            bincode::serde::encode_to_vec(OlderFarmHeartbeat::new(heartbeat), config)
+        }
         Message::Witness { module, request } if version < 3 => {
             let request = older_request(request);
             bincode::serde::encode_to_vec(Message::Witness { module: *module, request }, config)
@@ -166,6 +169,9 @@ pub fn decode(version: u8, bytes: &[u8]) -> Result<Message, DecodeError> {
     let heartbeat = match (version, bytes.first()) {
         (1, Some(&HEARTBEAT_TAG)) => decode_whole::<OlderHeartbeat<()>>(bytes)?.upgrade(|()| None),
         (2, Some(&HEARTBEAT_TAG)) => decode_whole::<OlderHeartbeat<_>>(bytes)?.upgrade(|it| it),
+        (1 | 2, Some(&FARMS_TAG)) => {
+            return Ok(Message::Farms(decode_whole::<OlderFarmHeartbeat>(bytes)?.upgrade()));
+        }
         _ => return decode_whole(bytes),
     };
     Ok(Message::Heartbeat(heartbeat))

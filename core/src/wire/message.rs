@@ -89,6 +89,17 @@ pub struct FarmSummary {
     /// For each group, the buckets (slices of the clients) that the sender does not own but in
     /// which it may still have connections.
     pub held: Vec<BucketSet>,
+    /// The field is `Unknown` before protocol version 3.
+    pub clients: ClientReach,
+}
+
+/// The result of a node's last probe of the clients' network.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub enum ClientReach {
+    #[default]
+    Unknown,
+    Replies,
+    Silence,
 }
 
 /// The periodic liveness message between two nodes.
@@ -161,6 +172,7 @@ pub struct ServingFitness {
     /// Whether the sender's data disks have free space.
     pub has_room: bool,
     pub reaches_witness: bool,
+    pub clients: ClientReach,
 }
 
 /// A request for the peer's consent to begin a new generation. A generation is a period during

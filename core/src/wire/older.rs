@@ -3,16 +3,22 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::message::{Heartbeat, MirrorSummary, ServingFitness, WitnessRequest, WitnessVerb};
+use super::message::{
+    ClientReach, FarmHeartbeat, FarmSummary, Heartbeat, MirrorSummary, ServingFitness,
+    WitnessRequest, WitnessVerb,
+};
 use crate::{
     generation::{Editions, Lineage},
     ids::{Incarnation, ModuleId},
+    members::{BucketSet, MemberSet, MemberSlot},
     resource::ResourceState,
     status::{Phase, State},
 };
 
 /// The first byte of an encoded `Message::Heartbeat`. It is the index of that variant in the enum.
 pub(super) const HEARTBEAT_TAG: u8 = 0;
+/// The same for `Message::Farms`.
+pub(super) const FARMS_TAG: u8 = 5;
 
 #[derive(Serialize, Deserialize)]
 #[serde(remote = "MirrorSummary")]
@@ -83,4 +89,50 @@ pub(super) fn older_request(request: &WitnessRequest) -> WitnessRequest {
         verb => verb,
     };
     WitnessRequest { verb, ..*request }
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "FarmSummary")]
+struct FarmFields {
+    module: ModuleId,
+    signature: u64,
+    state: State,
+    phase: Phase,
+    ready: bool,
+    listening: bool,
+    draining: bool,
+    hears: MemberSet,
+    leader: Option<MemberSlot>,
+    sharing: MemberSet,
+    claims: Vec<MemberSet>,
+    held: Vec<BucketSet>,
+    #[serde(skip)]
+    clients: ClientReach,
+}
+
+#[derive(Serialize, Deserialize)]
+struct FirstFarmSummary(#[serde(with = "FarmFields")] FarmSummary);
+
+/// A complete heartbeat message for farms, including the variant tag.
+#[derive(Serialize, Deserialize)]
+pub(super) struct OlderFarmHeartbeat {
+    tag: u8,
+    incarnation: Incarnation,
+    number: u64,
+    heard: Option<(Incarnation, u64)>,
+    farms: Vec<FirstFarmSummary>,
+}
+
+impl OlderFarmHeartbeat {
+    pub(super) fn new(heartbeat: &FarmHeartbeat) -> Self {
+        let FarmHeartbeat { incarnation, number, heard, farms } = heartbeat.clone();
+        let farms = farms.into_iter().map(FirstFarmSummary).collect();
+        Self { tag: FARMS_TAG, incarnation, number, heard, farms }
+    }
+
+    pub(super) fn upgrade(self) -> FarmHeartbeat {
+        let Self { incarnation, number, heard, farms, .. } = self;
+        let farms = farms.into_iter().map(|it| it.0).collect();
+        FarmHeartbeat { incarnation, number, heard, farms }
+    }
 }

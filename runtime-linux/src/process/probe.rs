@@ -2,6 +2,7 @@
 //! run a program, look for processes, check a service or an address, or ping a host.
 
 mod address;
+mod client_network;
 mod home;
 mod processes;
 mod program;
@@ -77,6 +78,11 @@ impl SystemProbes for LinuxProbes {
 
     async fn watch_service(name: String, report: impl Fn(Finding)) {
         service::watch(name, report).await;
+    }
+
+    fn client_network(virtual_ips: &[IpAddr], members: &[IpAddr]) -> Finding {
+        client_network::probe(virtual_ips, members)
+            .unwrap_or_else(|error| Finding::Unable(error.to_string()))
     }
 
     fn link_of(addr: IpAddr) -> Finding {

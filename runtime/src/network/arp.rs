@@ -24,6 +24,17 @@ pub fn probe(own: EthernetAddress, target: Ipv4Addr) -> [u8; FRAME_BYTES] {
     frame(REQUEST, own, Ipv4Addr::UNSPECIFIED, [0; 6], target)
 }
 
+/// Builds an ordinary request. Unlike a probe, it cannot make a booting host see a conflict.
+pub fn request(own: EthernetAddress, own_ip: Ipv4Addr, target: Ipv4Addr) -> [u8; FRAME_BYTES] {
+    frame(REQUEST, own, own_ip, [0; 6], target)
+}
+
+/// Returns whether an ARP frame replies to a request of `own`, which shows that both directions
+/// work.
+pub fn is_reply_to(frame: &[u8], own: EthernetAddress) -> bool {
+    frame.get(20..22) == Some(&REPLY.to_be_bytes()) && frame.get(32..38) == Some(&own)
+}
+
 /// Builds two gratuitous ARP frames, which announce that `address` is at the Ethernet address
 /// `own`. One is a request and one is a reply, because some switches and old network stacks react
 /// to only one of the two forms.

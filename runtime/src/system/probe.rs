@@ -85,6 +85,11 @@ pub trait SystemProbes: Default + 'static {
     /// checks the interface whose subnet contains it.
     fn link_of(addr: IpAddr) -> Finding;
 
+    /// Runs [`Probe::ClientNetwork`](havre_core::probe::Probe::ClientNetwork).
+    fn client_network(_virtual_ips: &[IpAddr], _members: &[IpAddr]) -> Finding {
+        Finding::Unable("this system cannot probe the clients' network".to_owned())
+    }
+
     fn is_set(addr: IpAddr) -> Finding;
 
     /// Checks that `addr` is set on this machine and that no other host uses it.

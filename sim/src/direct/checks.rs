@@ -13,6 +13,7 @@ use havre_core::{
     config::module::CheckerClass,
     effect::{Command, ModuleCommand, NodeInput, Outcome, ScriptName},
     ids::{CheckerId, OpId, RequestId},
+    module::client_network,
     probe::{Finding, Probe},
 };
 
@@ -85,6 +86,18 @@ impl DirectEngine<'_> {
 
     /// Returns what the checker `id` finds now.
     fn finding(&mut self, host: HostId, id: CheckerId) -> Finding {
+        if id == client_network::CHECKER {
+            let is_up = |other: HostId| {
+                [HostId::R, HostId::C].contains(&other) || self.machines[other.index()].is_live()
+            };
+            let replies = self.plan.setup.everybody().into_iter().any(|other| {
+                other != host
+                    && is_up(other)
+                    && self.net.is_open(0, host, other)
+                    && self.net.is_open(0, other, host)
+            });
+            return if replies { Finding::Up } else { Finding::Down("simulated".into()) };
+        }
         let Some(checker) = self.checker(id) else { return Finding::Unable("unknown".into()) };
         let (name, probe) = (checker.resource.to_string(), checker.probe.clone());
         let is_cut_off = self.is_cut_off(host, checker);
@@ -118,6 +131,13 @@ impl DirectEngine<'_> {
 
     /// Starts a probe for a checker. `limit_us` is the probe's timeout.
     pub(super) fn probe(&mut self, host: HostId, op: OpId, id: CheckerId, limit_us: Option<u64>) {
+        // Other plans stand for systems without this probe, as the scenarios of release 0.3.0 do.
+        if id == client_network::CHECKER
+            && (self.plan.setup.unattended || self.plan.setup.site.is_some())
+        {
+            self.machines[host.index()].os.subjects.pending_probes.insert(op, id);
+            return self.later(host, PROBE_US.1, MachineInput::Probed { op });
+        }
         let Some(checker) = self.checker(id) else { return };
         let (name, silent) = (checker.resource.to_string(), is_remote(&checker.probe));
         let is_cut_off = self.is_cut_off(host, checker);

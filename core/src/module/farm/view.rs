@@ -40,6 +40,7 @@ impl FarmModule {
             sharing: self.view.sharing,
             claims: self.shares.claims(),
             held: self.shares.held(),
+            clients: self.clients.own,
         })
     }
 

@@ -277,7 +277,7 @@ impl Mirror {
         self.search = RoleSearch::default();
         // Replication errors from this node's time as secondary no longer apply.
         self.forget_trouble();
-        self.takeover_failure.data_path = None;
+        (self.takeover_failure.data_path, self.no_address) = (None, None);
         self.outdated = false;
         self.unfit = false;
         if self.promotion != PromotionStage::StopRequested {

@@ -144,6 +144,7 @@ impl Mirror {
     fn use_proof(&mut self, out: &mut Out<MirrorAction>) {
         let (is_still_needed, input) = match self.proof {
             None => return,
+            Some(AwaitedProof::Standalone(_)) if self.is_about_to_yield() => return,
             Some(AwaitedProof::Promotion { generation, forced }) => (
                 matches!(self.mode, MirrorMode::Acquiring { .. } | MirrorMode::Resuming { .. }),
                 QuorumInput::Acquire { generation, forced, history: self.proven_history() },
@@ -271,7 +272,7 @@ impl Mirror {
     }
 
     /// Returns whether the peer holds every acknowledged write and would take over now.
-    fn has_successor(&self) -> bool {
+    pub(super) fn has_successor(&self) -> bool {
         let not_outdated = match self.link() {
             Some(SecondaryProgress::InSync) => true,
             Some(SecondaryProgress::PeerLost) => self.proof.is_some() || self.idle_until.is_some(),

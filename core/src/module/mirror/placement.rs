@@ -9,10 +9,11 @@ use std::time::Duration;
 
 use super::{FollowingProgress, Mirror, MirrorAction, MirrorMode, SecondaryProgress};
 use crate::{
-    event::{Actor, Cause},
+    event::{Actor, Cause, EventKind, ModuleAction},
     machine::Out,
+    module::{client_network::CUT_OFF, procedure::StopGoal, runner::ModuleKind},
     time::Instant,
-    wire::message::ServingFitness,
+    wire::message::{ClientReach, ServingFitness},
 };
 
 /// How long a handicap must last. If it hits both nodes, the secondary notices it within this time:
@@ -32,6 +33,26 @@ impl Mirror {
         self.reach = reach;
     }
 
+    pub fn note_client_reach(&mut self, now: Instant, reach: ClientReach) {
+        self.clients.own = reach;
+        self.compare_client_reach(now);
+    }
+
+    pub(super) fn compare_client_reach(&mut self, now: Instant) {
+        let peer = self.summary().filter(|it| it.started).and_then(|it| it.fitness);
+        self.clients.compare(now, peer.into_iter().map(|it| it.clients));
+    }
+
+    /// Returns whether this primary seems to have lost its clients, and the peer could serve them.
+    /// It must not make the peer outdated then, because replication may use the same interface.
+    pub(super) fn is_about_to_yield(&self) -> bool {
+        self.clients.seems_cut_off()
+            && matches!(self.mode, MirrorMode::Primary { .. })
+            && self.settings.failover
+            && self.has_successor()
+            && self.handicap().is_some()
+    }
+
     /// Returns whether this node is a secondary that knows of nothing that would prevent a
     /// failover.
     pub fn can_take_over(&self) -> bool {
@@ -48,12 +69,19 @@ impl Mirror {
                 && self.application_obstacle().is_none(),
             has_room: self.storage.lack_of_room().is_none(),
             reaches_witness: self.reach.witness,
+            clients: self.clients.own,
         }
     }
 
     /// Describes why clients are better served by the peer, if they are.
     pub(super) fn handicap(&self) -> Option<String> {
         let peer = self.summary()?.fitness.filter(|it| it.can_start && it.has_room)?;
+        if self.clients.seems_cut_off() {
+            return Some(CUT_OFF.to_owned());
+        }
+        if (self.clients.own, peer.clients) == (ClientReach::Replies, ClientReach::Silence) {
+            return None;
+        }
         // A silent network does not show which end has failed. The witness does.
         let is_cut_off = !self.reach.all_links && !self.reach.witness && peer.reaches_witness;
         let is_peer_cut_off = !self.reach.all_links && self.reach.witness && !peer.reaches_witness;
@@ -68,14 +96,21 @@ impl Mirror {
         let may_move = self.mode == MirrorMode::Primary { link: SecondaryProgress::InSync }
             && self.settings.failover
             && self.summary().is_some_and(|it| it.failover);
-        let Some(handicap) = self.handicap().filter(|_| may_move) else {
+        let Some(handicap) = self.handicap().filter(|_| may_move || self.is_about_to_yield())
+        else {
             self.handicapped_since = None;
             return;
         };
         if now >= *self.handicapped_since.get_or_insert(now) + HANDICAP_DELAY {
             let (detector, resources) = ("the comparison of the nodes".to_owned(), vec![handicap]);
             let cause = Cause { detector, rule: None, resources, count: 0, max: 0 };
-            self.hand_over(now, Actor::Detected(Box::new(cause)), out);
+            let by = Actor::Detected(Box::new(cause));
+            if may_move && !self.peer.flow_is_down {
+                return self.hand_over(now, by, out);
+            }
+            // An orderly stop would write without the peer, and so make its copy outdated.
+            self.notify(EventKind::ActionCalled { action: ModuleAction::Swap, by }, out);
+            self.fence_to(now, StopGoal::Yield, out);
         }
     }
 }

@@ -53,6 +53,7 @@ fn heartbeat() -> Message {
             can_start: true,
             has_room: false,
             reaches_witness: true,
+            clients: crate::wire::message::ClientReach::Silence,
         }),
     };
     Message::Heartbeat(Heartbeat {
@@ -90,6 +91,7 @@ fn farms() -> Message {
         leader: Some(MemberSlot(1)),
         sharing: MemberSet(0b110),
         claims: vec![MemberSet(0b111), MemberSet(0b110)],
+        clients: Default::default(),
         held: vec![[0, 255].into_iter().collect()],
     };
     Message::Farms(FarmHeartbeat {
@@ -176,13 +178,15 @@ fn the_bytes_of_membership_changes_never_change() {
 }
 
 #[test]
-fn versions_2_and_3_only_append_a_field_to_each_mirror_of_a_heartbeat() {
+fn versions_2_and_3_only_append_fields_to_the_summaries_of_heartbeats() {
     assert_eq!(VERSION_NEWEST, 3);
-    for (version, tail) in [(2, "010706"), (3, "01070601010001")] {
+    for (version, tail, farm_tail) in [(2, "010706", ""), (3, "0107060101000102", "00")] {
         let found =
             Vec::from_iter(samples().iter().map(|it| hex(&encode(version, it).expect("small"))));
         assert_eq!(found[0], format!("{}{tail}", GOLDEN_1[0]));
-        assert_eq!(found[1..], GOLDEN_1[1..]);
+        assert_eq!(found[1..5], GOLDEN_1[1..5]);
+        assert_eq!(found[5], format!("{}{farm_tail}", GOLDEN_1[5]));
+        assert_eq!(decode(version, &encode(version, &farms()).expect("small")), Ok(farms()));
     }
     let Message::Heartbeat(mut without) = heartbeat() else { unreachable!("it is one") };
     let understood = |version| decode(version, &encode(version, &heartbeat()).expect("small"));

@@ -1,0 +1,129 @@
+//! Finds a node that clients cannot reach although its link is up and its heartbeats arrive over
+//! another network.
+//!
+//! Each node asks the hosts on the network of the virtual IP for a reply, and reports the result in
+//! its heartbeats. Silence alone proves nothing, because the whole network may be down. A node is
+//! *cut off* only if it gets no reply while another node does.
+//!
+//! Source: docs/adr/0030-protection-without-staff.md
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::NumberedModule;
+use crate::{
+    config::{cluster::ClusterConfig, module::ServiceMode},
+    effect::{Effect, Outcome},
+    ids::{CheckerId, ModuleId, OpId},
+    machine::Out,
+    mutant::{self, Mutant},
+    probe::{Finding, Probe},
+    time::Instant,
+    wire::message::ClientReach,
+};
+
+/// The probes use this id, which no configured checker has.
+pub const CHECKER: CheckerId = CheckerId(u16::MAX);
+/// A primary must have a result before it gives up an unreachable secondary, which takes 3 s.
+const PERIOD: Duration = Duration::from_secs(2);
+/// How long a node must be cut off. If a network fails or returns for all nodes, they all notice
+/// that well within this time.
+const LASTING: Duration = Duration::from_secs(10);
+const OP_BIT: u64 = 1 << 45;
+pub(super) const CUT_OFF: &str = "no host on the network of the virtual IP replies, although \
+    another node gets replies; check the network card, its switch port and its VLAN";
+
+/// Sends the probes of one module.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct ClientNetworkProbes {
+    module: ModuleId,
+    probe: Option<Probe>,
+    number: u64,
+    /// `None` while a probe runs.
+    next: Option<Instant>,
+}
+
+impl ClientNetworkProbes {
+    pub(super) fn new(
+        module: NumberedModule<'_>,
+        cluster: &ClusterConfig,
+        last_number: u64,
+        now: Instant,
+    ) -> Self {
+        let mut probes =
+            Self { module: module.id, probe: None, number: last_number, next: Some(now) };
+        probes.configure(module, cluster);
+        probes
+    }
+
+    pub(super) fn configure(&mut self, module: NumberedModule<'_>, cluster: &ClusterConfig) {
+        let config = &module.setup.config;
+        let virtual_ips = config.interfaces.iter().flat_map(|it| &it.addresses).map(|it| it.addr);
+        let virtual_ips = Vec::from_iter(virtual_ips);
+        let nodes = cluster.lans.iter().flat_map(|lan| &lan.nodes).map(|node| &node.addr);
+        let members = nodes.chain(cluster.witness.iter().map(|witness| &witness.addr));
+        let members = members.filter_map(|addr| addr.parse().ok()).collect();
+        // With one network, the heartbeats themselves reveal the fault.
+        let is_needed = cluster.lans.len() > 1
+            && !virtual_ips.is_empty()
+            && config.service.mode != ServiceMode::Light;
+        self.probe = is_needed.then_some(Probe::ClientNetwork { virtual_ips, members });
+    }
+
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.next.filter(|_| self.probe.is_some())
+    }
+
+    fn op(&self) -> OpId {
+        OpId(u64::from(self.module.0) << 48 | OP_BIT | self.number)
+    }
+
+    pub(super) fn send(&mut self, out: &mut Out<Effect>) {
+        let Some(what) = self.probe.clone() else { return };
+        (self.number, self.next) = (self.number + 1, None);
+        let (op, module) = (self.op(), self.module);
+        out.push(Effect::Probe { op, module, checker: CHECKER, what, limit: None });
+    }
+
+    /// Returns `None` if `op` is another operation.
+    pub(super) fn completed(
+        &mut self,
+        now: Instant,
+        op: OpId,
+        outcome: &Outcome,
+    ) -> Option<ClientReach> {
+        (op == self.op()).then(|| {
+            self.next = Some(now + PERIOD);
+            match outcome {
+                Outcome::Probed(Finding::Up) => ClientReach::Replies,
+                Outcome::Probed(Finding::Down(_)) => ClientReach::Silence,
+                _ => ClientReach::Unknown,
+            }
+        })
+    }
+}
+
+/// Compares this node's reach with that of the other nodes.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+pub(super) struct ReachComparison {
+    pub(super) own: ClientReach,
+    cut_off_since: Option<Instant>,
+}
+
+impl ReachComparison {
+    pub(super) fn compare(&mut self, now: Instant, mut others: impl Iterator<Item = ClientReach>) {
+        let is_worse = self.own == ClientReach::Silence
+            && others.any(|it| it == ClientReach::Replies)
+            && !mutant::active(Mutant::ClientNetworkIgnored);
+        self.cut_off_since = is_worse.then(|| self.cut_off_since.unwrap_or(now));
+    }
+
+    pub(super) fn seems_cut_off(&self) -> bool {
+        self.cut_off_since.is_some()
+    }
+
+    pub(super) fn is_cut_off(&self, now: Instant) -> bool {
+        self.cut_off_since.is_some_and(|since| now >= since + LASTING)
+    }
+}
