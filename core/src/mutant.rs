@@ -235,6 +235,8 @@ mutants! {
     LoanCountsAsConsent,
     /// A primary keeps running without a lease although its secondary has caught up again.
     LastManOutlastsResync,
+    /// The only current copy is fenced when it loses the witness too.
+    LastManStops,
     /// The nodes do not compare what they reach on the clients' network.
     ClientNetworkIgnored,
     /// A node that a failover rule holds back does not resynchronise its waiting peer.

@@ -138,7 +138,8 @@ impl Quorum {
 
     /// Returns the time at which the permission to run ends unless the lease is renewed.
     pub fn permitted_until(&self) -> Option<Instant> {
-        let is_last_man = self.is_peer_outdated && !self.is_contested;
+        let is_last_man =
+            self.is_peer_outdated && !self.is_contested && !mutant::active(Mutant::LastManStops);
         self.lease_until().filter(|_| !is_last_man)
     }
 

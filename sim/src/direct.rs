@@ -29,6 +29,7 @@ use crate::{
     volume::VolumeFrame,
 };
 
+mod abandonment;
 mod boot;
 mod checks;
 pub(crate) use checks::{HUNG_APPLICATION, checkers};
@@ -54,6 +55,7 @@ mod service;
 mod store;
 mod timely;
 mod trial;
+mod waits;
 mod witness;
 
 use client::SimulatedClient;
@@ -149,10 +151,12 @@ impl<'p> DirectEngine<'p> {
     fn run(mut self) -> RunReport {
         self.trials = trial::VerdictTrials::of(self.plan);
         self.timely = timely::TimelyVerdict::of(self.plan);
+        let mut abandonments = abandonment::Abandonments::of(self.plan);
         self.begin();
         while !self.ended && self.step() {
             self.check_verdict_timeliness();
             self.try_verdict();
+            abandonments.iter_mut().for_each(|it| it.try_if_due(&mut self));
         }
         self.try_last_verdict();
         self.finish()

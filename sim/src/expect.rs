@@ -37,10 +37,11 @@ pub enum Property {
     VerdictTimely,
     HealthyServes,
     NoPanic,
+    ComesBack,
 }
 
 impl Property {
-    pub const ALL: [Self; 22] = [
+    pub const ALL: [Self; 23] = [
         Self::OnePrimary,
         Self::OneAddress,
         Self::AckedSurvive,
@@ -63,6 +64,7 @@ impl Property {
         Self::VerdictTimely,
         Self::HealthyServes,
         Self::NoPanic,
+        Self::ComesBack,
     ];
 
     /// Returns the property's name in scenarios and reports.
@@ -90,6 +92,7 @@ impl Property {
             Self::VerdictTimely => "verdict-timely",
             Self::HealthyServes => "healthy-serves",
             Self::NoPanic => "no-panic",
+            Self::ComesBack => "comes-back",
         }
     }
 
@@ -139,6 +142,9 @@ impl Property {
                 "If one node is faulty, the healthy node serves in time without an operator."
             }
             Self::NoPanic => "The code under test does not panic.",
+            Self::ComesBack => {
+                "A healthy node with all data serves, unless its wait is unavoidable."
+            }
         }
     }
 }

@@ -10,6 +10,7 @@ use std::path::Path;
 
 use havre_core::mutant::{self, Mutant};
 use havre_sim::{
+    expect::Property,
     faults::{ClusterKind, PlanRecipe},
     fuzz::{self, ScenarioResult, run_scenario},
     run::{Engine, RunOptions, RunReport},
@@ -56,7 +57,8 @@ pub(crate) const KNOWN: [(Mutant, u64); 28] = [
 
 /// The bugs that random plans do not expose. They appear only if the module has checkers, or if a
 /// particular fault persists. Each bug is listed with a scenario that exposes it.
-const BY_SCENARIO: [(Mutant, &str); 31] = [
+const BY_SCENARIO: [(Mutant, &str); 32] = [
+    (Mutant::LastManStops, "unattended/last-man-yields-to-a-forced-node"),
     (Mutant::ClientNetworkIgnored, "unattended/card-of-the-primary-hangs"),
     (Mutant::HeldNodeKeepsData, "unattended/held-node-passes-its-data-on"),
     (Mutant::WitnessIgnoresHistory, "unattended/witness-misses-a-resync"),
@@ -144,6 +146,27 @@ fn some_planted_bugs_are_found_by_their_scenarios() {
             mutant.name()
         );
     }
+}
+
+#[test]
+#[ignore = "takes minutes in a release build"]
+fn random_plans_find_the_planted_bugs_that_only_leave_the_application_down() {
+    let recipe = PlanRecipe { subject: ClusterKind::Unattended, ..PlanRecipe::default() };
+    let mut missed = Vec::new();
+    for mutant in [
+        Mutant::ClientNetworkIgnored,
+        Mutant::WitnessIgnoresHistory,
+        Mutant::HeldNodeKeepsData,
+        Mutant::LastManStops,
+    ] {
+        let stays_down =
+            |bug, seed| run(recipe, bug, seed).violated().contains(&Property::ComesBack);
+        match (1..=SEEDS).find(|seed| stays_down(Some(mutant), *seed) && !stays_down(None, *seed)) {
+            Some(seed) => println!("{}: seed {seed}", mutant.name()),
+            None => missed.push(mutant),
+        }
+    }
+    assert!(missed.is_empty(), "not found within {SEEDS} seeds: {missed:?}");
 }
 
 /// With these seeds, a new PRIM's report to the witness is lost. The pair is then in sync, but the

@@ -84,6 +84,13 @@ impl DirectEngine<'_> {
         !self.net.connects(protocol, host, HostId::R)
     }
 
+    /// Returns whether everything that the application needs from outside is there.
+    pub(super) fn has_prerequisites(&self, host: HostId) -> bool {
+        let failing = &self.machines[host.index()].os.subjects.failing;
+        let mut outside = self.checkers.iter().filter(|it| it.class == CheckerClass::Pre);
+        !outside.any(|it| self.is_cut_off(host, it) || failing.contains(it.resource.as_str()))
+    }
+
     /// Returns what the checker `id` finds now.
     fn finding(&mut self, host: HostId, id: CheckerId) -> Finding {
         if id == client_network::CHECKER {

@@ -79,13 +79,15 @@ impl DirectEngine<'_> {
         })
     }
 
+    pub(super) fn witness_record(&self) -> Option<WitnessRecord> {
+        serde_json::from_slice(self.machines[HostId::W.index()].disk.peek_file(WITNESS_FILE)?).ok()
+    }
+
     /// Returns whether this node may be promoted without its peer. The node's copy must be
     /// consistent and must still be on its disk. The witness must also have recorded that the node
     /// holds every acknowledged write.
     fn may_serve(&self, host: HostId) -> bool {
-        let witness = self.machines[HostId::W.index()].disk.peek_file(WITNESS_FILE);
-        let witness: Option<WitnessRecord> =
-            witness.and_then(|bytes| serde_json::from_slice(bytes).ok());
+        let witness = self.witness_record();
         let on_record =
             witness.is_some_and(|w| w.generation.is_some() && w.in_sync.contains(&node_of(host)));
         let whole = |r: ModuleRecord| r.started && r.lineage.copy == CopyState::Consistent;

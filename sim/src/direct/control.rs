@@ -475,8 +475,7 @@ impl DirectEngine<'_> {
         self.at(self.now.plus_micros(3_000_000), SimulatedEvent::ChooseIfDiverged);
     }
 
-    pub(super) fn end_faults(&mut self) {
-        self.net.heal_all();
+    pub(super) fn end_weather(&mut self) {
         let weather = self.plan.setup.weather;
         let everybody = self.plan.setup.everybody();
         for from in &everybody {
@@ -486,6 +485,11 @@ impl DirectEngine<'_> {
                 }
             }
         }
+    }
+
+    pub(super) fn end_faults(&mut self) {
+        self.net.heal_all();
+        self.end_weather();
         self.control.power_cut_in_write.fill(None);
         self.control.calmed = true;
         for host in self.plan.setup.daemons() {

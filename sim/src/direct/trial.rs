@@ -181,7 +181,7 @@ impl DirectEngine<'_> {
         }
     }
 
-    fn disturbs(&self, event: &SimulatedEvent) -> bool {
+    pub(super) fn disturbs(&self, event: &SimulatedEvent) -> bool {
         use PlanAction::{End, Expect, Hold, Load, Settled};
         match event {
             SimulatedEvent::Step(index) => !matches!(
@@ -268,7 +268,7 @@ impl DirectEngine<'_> {
         }
     }
 
-    fn copy_without_plan(&self) -> Self {
+    pub(super) fn copy_without_plan(&self) -> Self {
         let mut queue = self.queue.clone();
         queue.retain(|event| !is_planned(event));
         Self {
@@ -325,7 +325,7 @@ impl DirectEngine<'_> {
 
     /// Returns how a block on a mirror's primary differs from the acknowledged writes, or `None` if
     /// the block is correct.
-    fn loss(&self, block: u64) -> Option<crate::ledger::WrongContent> {
+    pub(super) fn loss(&self, block: u64) -> Option<crate::ledger::WrongContent> {
         let primary = self.primary().filter(|_| self.plan.setup.farm.is_none())?;
         self.oracle().ledger().judge(block, &self.content(primary, block))
     }

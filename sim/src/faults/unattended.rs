@@ -46,11 +46,14 @@ enum SiteTrouble {
     IdleLoss,
     /// One node's disk is full, or the node loses a network and the witness, for a long time.
     Handicap,
+    /// The clients' network fails for one node or for both, although the links stay up.
+    ClientsAway,
 }
 
 pub(super) fn plan(seed: u64) -> RunPlan {
     use SiteTrouble::{
-        Blackout, BusySwitchover, Crashes, Handicap, IdleLoss, RouterAway, StartsFail, Switchover,
+        Blackout, BusySwitchover, ClientsAway, Crashes, Handicap, IdleLoss, RouterAway, StartsFail,
+        Switchover,
     };
     let mut draw = DrawSequence { chance: Chance::new(seed, DrawPurpose::Plan, 10), number: 0 };
     let setup = setup(&mut draw);
@@ -66,7 +69,10 @@ pub(super) fn plan(seed: u64) -> RunPlan {
             BusySwitchover,
             IdleLoss,
             Handicap,
+            ClientsAway,
         ]);
+        let has_router = !setup.checks.checkers.is_empty();
+        let trouble = if trouble == RouterAway && !has_router { ClientsAway } else { trouble };
         at = add(trouble, at, &mut draw, &mut steps) + draw.between(0, 15_000_000);
     }
     let mut kinds = super::swarm_of(&KINDS, &mut draw);
@@ -93,6 +99,9 @@ fn setup(draw: &mut DrawSequence) -> ClusterSetup {
     setup.load.every = Duration::from_millis(draw.pick(&[100, 300]));
     setup.restart_limit.on_start_failure = StartFailure::Stop;
     setup.restart_limit.retry = Some(FIRST_PAUSE);
+    setup.modules = draw.pick(&[1, 1, 1, 2]);
+    // No shipped module checks its router.
+    setup.checks.checkers.truncate(draw.pick(&[0, 1]));
     setup
 }
 
@@ -175,6 +184,14 @@ fn add(
         SiteTrouble::BusySwitchover => busy_switchover(draw, after),
         SiteTrouble::IdleLoss => idle_loss(draw, after),
         SiteTrouble::Handicap => handicap(draw, after),
+        SiteTrouble::ClientsAway => {
+            let first = draw.pick(&HostId::DATA);
+            for host in [first, first.other()].into_iter().take(draw.between(1, 2) as usize) {
+                let (from, to) = (Selector::Host(host), Selector::All);
+                after(Duration::ZERO, PlanAction::Cut { from, to, both: true, net: Some(0) });
+            }
+            after(draw.millis(1_000, 45_000), PlanAction::HealAll);
+        }
     }
     at
 }

@@ -1,0 +1,124 @@
+//! Checks the property `comes-back`: at a site without staff, the application stays down only if no
+//! node could run it, or if the wait is [unavoidable](super::waits).
+//!
+//! The faults of a plan end, which would hide a wait for a repair. An *abandonment* therefore
+//! copies the simulation at a random moment, perhaps kills one more machine, and never repairs
+//! anything in the copy. The original run is not affected.
+
+use std::time::Duration;
+
+use havre_core::{
+    effect::ModuleCommand,
+    status::{Phase, State},
+};
+
+use super::{DirectEngine, MODULE, event::MachineInput};
+use crate::{
+    chance::{Chance, DrawPurpose},
+    disk::DiskFaults,
+    expect::{Condition, Property},
+    net::HostId,
+    plan::{PlanAction, Policy, RunPlan},
+};
+
+/// The longest outage without a reason. It covers the longest pause between two retries.
+const OUTAGE_MAX: Duration = Duration::from_mins(12);
+/// After this time and two heartbeat timeouts, every fault has had its effect on the service.
+const SETTLING: Duration = Duration::from_secs(8);
+/// An abandonment follows one in this many faults and changes of state.
+const RARITY: u64 = 16;
+const ABANDONMENTS_MAX: u32 = 6;
+
+pub(super) struct Abandonments {
+    shown: [Option<(State, Phase)>; 2],
+    has_formed: bool,
+    count: u32,
+}
+
+impl Abandonments {
+    /// Returns `None` unless the plan has an unattended mirror with a witness, which nobody stops.
+    pub(super) fn of(plan: &RunPlan) -> Option<Self> {
+        use ModuleCommand::{ForceStop, Stop};
+        let setup = &plan.setup;
+        let mut actions = plan.steps.iter().map(|step| &step.action);
+        let applies = setup.unattended
+            && setup.farm.is_none()
+            && setup.policy == Policy::Lease
+            && setup.failover
+            && plan.expect.judged().contains(&Property::ComesBack)
+            && !actions
+                .any(|it| matches!(it, PlanAction::Command { command: Stop | ForceStop, .. }));
+        applies.then_some(Self { shown: [None; 2], has_formed: false, count: 0 })
+    }
+
+    /// Call this between two events, and after the last.
+    pub(super) fn try_if_due(&mut self, direct: &mut DirectEngine<'_>) {
+        let shown =
+            HostId::DATA.map(|host| direct.machines[host.index()].node()?.node.shown(MODULE));
+        let is_occasion = std::mem::replace(&mut self.shown, shown) != shown
+            || direct.queue.peek().is_some_and(|(_, next)| direct.disturbs(next));
+        self.has_formed = self.has_formed || direct.holds(Condition::InSync);
+        let chance = Chance::new(direct.seed, DrawPurpose::Fault, direct.events);
+        let is_drawn = is_occasion && self.count < ABANDONMENTS_MAX && chance.below(0, RARITY) == 0;
+        let is_last = direct.ended && !direct.control.settled;
+        if !(self.has_formed && (is_drawn || is_last) && direct.oracle().violations().is_empty()) {
+            return;
+        }
+        self.count += 1;
+        let victim = direct.plan.setup.daemons().get(chance.below(1, 5) as usize).copied();
+        let victim = victim.filter(|_| !is_last);
+        if let Err(harm) = direct.copy_without_plan().comes_back(victim) {
+            let death = victim.map(|it| format!("{it} dies and ")).unwrap_or_default();
+            direct.violated(Property::ComesBack, format!("if {death}nothing is repaired, {harm}"));
+        }
+    }
+}
+
+impl DirectEngine<'_> {
+    /// Ends the faults that need no repair. Dead machines, cuts, failed checks, and disks that are
+    /// full or broken for good remain.
+    fn end_passing_faults(&mut self) {
+        self.end_weather();
+        self.client.on = true;
+        for host in self.plan.setup.daemons() {
+            let machine = &mut self.machines[host.index()];
+            machine.lag_us = 0;
+            machine.os.faults.clear();
+            let faults = machine.disk.faults;
+            for op in Vec::from_iter(machine.os.scripts.iter().map(|script| script.op)) {
+                self.later(host, 500_000, MachineInput::ScriptEnds { op });
+            }
+            if !faults.full && !faults.is_broken() {
+                self.set_disk_faults(host, DiskFaults::default());
+            }
+            self.daemon_starts(host);
+        }
+    }
+
+    fn comes_back(mut self, victim: Option<HostId>) -> anyhow::Result<()> {
+        victim.inspect(|host| _ = self.power_fails(*host));
+        self.end_passing_faults();
+        let (settled, limit) =
+            (self.now + SETTLING + self.plan.setup.timeout * 2, self.now + OUTAGE_MAX);
+        let last_man = HostId::DATA.into_iter().find(|host| self.is_last_man(*host));
+        self.advance(settled);
+        loop {
+            self.advance(self.now + Duration::from_secs(2));
+            let acknowledged = self.oracle().ledger().last_ack();
+            if acknowledged.is_some_and(|(at, host)| at >= settled && self.serves_clients(host)) {
+                let loss = (0..self.plan.setup.load.blocks).find_map(|block| self.loss(block));
+                return loss.map_or(Ok(()), |wrong| Err(wrong.into()));
+            }
+            let should_serve = |host: &HostId| {
+                self.could_serve(*host)
+                    && (last_man == Some(*host) || self.unavoidable_wait(*host).is_none())
+            };
+            let Some(host) = HostId::DATA.into_iter().find(should_serve) else { return Ok(()) };
+            anyhow::ensure!(
+                self.now < limit,
+                "{host} is healthy and has all data, but no node serves: {}",
+                self.cluster_status(),
+            );
+        }
+    }
+}

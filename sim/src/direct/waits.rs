@@ -1,0 +1,127 @@
+//! The table of unavoidable waits. In each, a healthy node has every acknowledged write but cannot
+//! know that. The table judges by the disks and the network, never by the reason that a node gives.
+//!
+//! Two files in `scenarios/waits` prove each entry. They look the same to the waiting node, and in
+//! one of them a takeover would lose data or make two primaries.
+//!
+//! Source: docs/user/guarantees.md, "When Havre needs a person"
+
+use havre_core::generation::CopyState;
+
+use super::{DirectEngine, machine::node_of};
+use crate::{
+    disk::DiskFaults,
+    expect::Condition,
+    net::{HostId, LinkProtocol},
+    oracle::ObservedCluster,
+};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum UnavoidableWait {
+    /// Neither the peer nor the witness can vote, so the peer may be running.
+    NoVote,
+    /// The peer was allowed to continue alone, and cannot resynchronise this node.
+    Outdated,
+    /// A resync has not finished, and the peer cannot continue it.
+    Inconsistent,
+    /// With `async="second"`, this node has lost its memory, and the peer cannot resynchronise it.
+    NotFlushed,
+}
+
+impl DirectEngine<'_> {
+    fn is_sound(&self, host: HostId) -> bool {
+        self.is_live(host) && self.machines[host.index()].disk.faults == DiskFaults::default()
+    }
+
+    fn has_all_data(&self, host: HostId) -> bool {
+        let ledger = self.oracle().ledger();
+        (0..ledger.block_count()).all(|it| ledger.judge(it, &self.content(host, it)).is_none())
+    }
+
+    pub(super) fn could_serve(&self, host: HostId) -> bool {
+        self.is_sound(host)
+            && self.net.connects(LinkProtocol::Tcp, HostId::C, host)
+            && self.has_prerequisites(host)
+            && self.has_all_data(host)
+    }
+
+    /// Returns whether a node acknowledges writes without its dead peer, and so needs no vote to
+    /// continue.
+    pub(super) fn is_last_man(&self, host: HostId) -> bool {
+        let (peer, last_ack) = (host.other(), self.oracle().ledger().last_ack());
+        !self.machines[peer.index()].powered
+            && self.holds(Condition::PrimaryServes)
+            && self.application_works(host)
+            && self.module(host).is_some_and(|it| !it.peers[0].alive && !it.lineage.peer_in_sync)
+            && last_ack.is_some_and(|(at, on)| {
+                on == host && self.now.since(at) < self.plan.setup.timeout / 2
+            })
+    }
+
+    pub(super) fn unavoidable_wait(&self, host: HostId) -> Option<UnavoidableWait> {
+        let peer = host.other();
+        let reaches =
+            |protocol, other| self.is_sound(other) && self.net.connects(protocol, host, other);
+        let hears = |from, to| (0..self.plan.setup.nets).any(|net| self.net.is_open(net, from, to));
+        let peer_votes = self.is_sound(peer) && hears(host, peer) && hears(peer, host);
+        if !peer_votes && !reaches(LinkProtocol::Udp, HostId::W) {
+            return Some(UnavoidableWait::NoVote);
+        }
+        if reaches(LinkProtocol::Tcp, peer) {
+            return None;
+        }
+        let lineage = self.record(host)?.lineage;
+        let is_left_out = self.witness_record().is_some_and(|record| {
+            !record.in_sync.contains(&node_of(host))
+                && record.generation.is_some_and(|it| !lineage.knows(it))
+        });
+        match lineage.copy {
+            CopyState::Blank | CopyState::Inconsistent => Some(UnavoidableWait::Inconsistent),
+            CopyState::Outdated => Some(UnavoidableWait::Outdated),
+            CopyState::NotFlushed => Some(UnavoidableWait::NotFlushed),
+            CopyState::Consistent => is_left_out.then_some(UnavoidableWait::Outdated),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{run::RunOptions, scenario::Scenario};
+
+    /// Returns what node b can know at the end of a scenario, and whether a takeover would do harm.
+    fn outcome(name: &str, entry: UnavoidableWait, seed: u64) -> (String, bool) {
+        let path = format!("{}/../scenarios/waits/{name}.toml", env!("CARGO_MANIFEST_DIR"));
+        let source = std::fs::read_to_string(path).expect("each entry has two scenarios");
+        let plan = Scenario::parse(name, &source).expect("it is valid").plan;
+        let mut direct = DirectEngine::new(&plan, seed, RunOptions::default());
+        direct.begin();
+        while !direct.ended && direct.step() {}
+        assert_eq!(direct.oracle().violations(), [], "{name}");
+        assert_eq!(direct.unavoidable_wait(HostId::B), Some(entry), "{name}");
+        let witness = direct.witness_record().filter(|_| entry != UnavoidableWait::NoVote);
+        let known = (
+            direct.record(HostId::B).map(|it| it.lineage),
+            direct.module(HostId::B).map(|it| it.peers),
+            witness.map(|it| (it.generation, it.in_sync)),
+        );
+        (format!("{known:?}"), direct.primary().is_some() || !direct.has_all_data(HostId::B))
+    }
+
+    #[test]
+    fn in_each_wait_a_harmless_and_a_harmful_takeover_look_the_same() {
+        for (entry, name) in [
+            (UnavoidableWait::NoVote, "no-vote"),
+            (UnavoidableWait::Outdated, "outdated"),
+            (UnavoidableWait::Inconsistent, "inconsistent"),
+            (UnavoidableWait::NotFlushed, "not-flushed"),
+        ] {
+            let is_proof = |seed| {
+                let [one, other] =
+                    ["harmless", "harmful"].map(|it| outcome(&format!("{name}-{it}"), entry, seed));
+                one.0 == other.0 && !one.1 && other.1
+            };
+            assert!((1..=20).any(is_proof), "{entry:?}");
+        }
+    }
+}
