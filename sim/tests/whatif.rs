@@ -72,6 +72,7 @@ fn without_a_witness_the_split_brain_is_named_and_a_witness_is_advised() {
     assert_eq!(codes, ["witness", "start-failure", "kill", "hang"]);
     assert!(forecast.advice[0].become_safe.contains(&"partition".to_owned()));
     let page = output::page(&[forecast]);
+    assert!(page.contains("A person is needed for") && !page.contains("needed for 0"), "{page}");
     assert!(page.contains("split brain") && page.contains("&lt;shop&gt;"), "{page}");
 }
 

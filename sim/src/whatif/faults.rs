@@ -203,6 +203,11 @@ impl FaultList<'_> {
         let text = format!("{one} and {two} cannot reach each other");
         self.add("partition", text, FaultScope::Network, cut(None));
         let networks = self.module.config.networks();
+        if networks.len() > 1 {
+            let card = PlanAction::Cut { from, to: Selector::All, both: true, net: Some(0) };
+            let text = format!("The card for the clients of {one} hangs with its link up");
+            self.add("card", text, FaultScope::PartOfHost(HostId::A), vec![card]);
+        }
         for (net, (name, _)) in (0..2).zip(&networks).filter(|_| networks.len() > 1) {
             let text = format!("The network {name} fails between {one} and {two}");
             self.add(&format!("network-{}", net + 1), text, FaultScope::Network, cut(Some(net)));

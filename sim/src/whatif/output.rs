@@ -73,12 +73,17 @@ fn sentences<'a>(forecast: &'a Forecast, advice: &Advice) -> Vec<(String, Vec<&'
 
 fn summary(forecast: &Forecast) -> String {
     let count = |rows: &[ForecastRow]| rows.iter().filter(|row| row.is_safe()).count();
+    let attended =
+        |rows: &[ForecastRow]| rows.iter().filter(|row| row.person != PersonNeeded::No).count();
     format!(
-        "The service survives {} of {} single faults and {} of {} pairs without losing data.",
+        "The service survives {} of {} single faults and {} of {} pairs without losing data. A \
+         person is needed for {} of the single faults and {} of the pairs.",
         count(&forecast.single_faults),
         forecast.single_faults.len(),
         count(&forecast.pairs),
-        forecast.pairs.len()
+        forecast.pairs.len(),
+        attended(&forecast.single_faults),
+        attended(&forecast.pairs)
     )
 }
 
