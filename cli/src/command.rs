@@ -9,6 +9,7 @@ use std::{
 
 use anyhow::{Result, bail};
 use clap::Args;
+use havre_console::choice::last_resort::WitnessUse;
 use havre_core::{
     effect::ModuleCommand,
     status::{ModuleStatus, RefusalCode, State},
@@ -62,6 +63,13 @@ pub(super) struct PrimArgs {
     /// Also accept an inconsistent copy, such as one whose resync was interrupted.
     #[arg(long)]
     force: bool,
+    /// Disable the witness, because it and the other node are both lost. The other node must be off
+    /// and stay off, or both nodes may run the application.
+    #[arg(long, conflicts_with = "fullsync")]
+    without_witness: bool,
+    /// Enable the witness again on both nodes. This restarts the application on this node.
+    #[arg(long, conflicts_with_all = ["fullsync", "force", "without_witness"])]
+    with_witness: bool,
 }
 
 #[derive(Debug, Args)]
@@ -109,7 +117,16 @@ pub(super) fn under_way(command: ModuleCommand, name: &str) -> Result<()> {
 /// Runs `havre prim`.
 pub(super) fn prim(target: &DaemonTarget, args: &PrimArgs) -> Result<ExitCode> {
     let command = ModuleCommand::Prim { full_resync: args.fullsync, force: args.force };
-    run(target, &args.module, command)
+    let witness = match (args.without_witness, args.with_witness) {
+        (true, _) => WitnessUse::Disable { force: args.force },
+        (_, true) => WitnessUse::Enable,
+        _ => return run(target, &args.module, command),
+    };
+    with_client(target, async |client| {
+        let name = meant(&client, &args.module).await?;
+        client.post::<()>(&format!("/api/v1/settings/{name}/witness"), &witness).await?;
+        under_way(command, &name).map(|()| ExitCode::SUCCESS)
+    })
 }
 
 /// Runs `havre second`.

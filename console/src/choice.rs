@@ -6,6 +6,7 @@
 //! commands that apply the choice.
 
 pub(crate) mod facts;
+pub mod last_resort;
 mod page;
 mod procedure;
 pub mod scan;
@@ -46,6 +47,7 @@ pub(crate) fn routes(table: &mut RouteTable) {
     table.page(AccountRole::Monitor, PATH, get(page::show));
     table.page(AccountRole::Control, PATH, post(choose));
     facts::routes(table);
+    last_resort::routes(table);
     witness::routes(table);
 }
 

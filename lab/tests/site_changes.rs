@@ -6,7 +6,7 @@ use std::{fs, os::unix::fs::PermissionsExt, path::PathBuf};
 
 use havre_core::status::State;
 
-use crate::{need, site::OperatedCluster, site_support::virtual_address};
+use crate::{fs_support::wait_for, need, site::OperatedCluster, site_support::virtual_address};
 
 const START: &str =
     "#!/bin/sh\nsleep 100000 >/dev/null 2>&1 </dev/null &\necho $! >\"$SAFEUSERVAR/pid\"\n";
@@ -197,23 +197,14 @@ fn a_node_without_peer_and_witness_serves_once_its_administrator_disables_the_qu
     site.reaches(0, "shop", &[State::Alone]);
     site.does(1, "second -m shop");
     site.whole("shop");
+    assert!(site.refused(1, "prim -m shop --without-witness").contains("node1 still responds"));
     for lost in [2, 0] {
         site.cluster.power_off(lost).expect("the machine can be killed");
     }
     site.does(1, "waitstate -m shop WAIT --timeout 60");
     let state_output = site.does(1, "state -m shop -v");
     assert!(state_output.contains("quorum=\"none\""), "{state_output}");
-    let file = site.cluster.state_dir(1).join("modules/shop/conf/userconfig.xml");
-    let quorum = |from: &str, to: &str| {
-        let text = fs::read_to_string(&file).expect("it is installed here, too");
-        fs::write(&file, text.replace(from, to)).expect("writes");
-    };
-
-    site.does(1, "stop -m shop");
-    site.does(1, "waitstop -m shop");
-    quorum("<service ", "<service quorum=\"none\" ");
-    site.does(1, "module config -m shop --local");
-    site.does(1, "prim -m shop");
+    wait_for("the loss of the witness", || site.havre(1, "prim -m shop --without-witness").ok);
     site.reaches(1, "shop", &[State::Alone]);
 
     for back in [2, 0] {
@@ -223,12 +214,7 @@ fn a_node_without_peer_and_witness_serves_once_its_administrator_disables_the_qu
     site.does(0, "start -m shop");
     site.does(0, "waitstate -m shop WAIT --timeout 60");
     assert_eq!(site.status(1, "shop").state, State::Alone, "it is left alone");
-    quorum(" quorum=\"none\"", "");
-    site.does(1, "-H * stop -m shop");
-    site.does(1, "-H * waitstop -m shop");
-    site.does(1, "module config -m shop");
-    site.does(1, "prim -m shop");
-    site.reaches(1, "shop", &[State::Alone]);
-    site.does(0, "second -m shop");
+    wait_for("the reports of both nodes", || site.havre(1, "prim -m shop --with-witness").ok);
     assert_eq!(site.whole("shop"), 1);
+    assert!((0..2).all(|node| !active_xml(&site, node, "shop").contains("quorum")));
 }

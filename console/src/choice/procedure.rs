@@ -106,25 +106,28 @@ impl ChosenData {
         }
     }
 
+    /// Returns the steps that let `keep` run without its lost peer and without the witness.
+    pub(super) fn without_witness(module: &str, keep: &str, lost: &str, force: bool) -> Self {
+        let (other_answers, witness) = (false, Some(WitnessChange::Drop));
+        Self { other_answers, force, witness, ..Self::with_witness_again(module, keep, lost) }
+    }
+
     /// Returns the equivalent command lines.
     pub(super) fn commands(&self) -> String {
         let on = |node: &str, verb: &str| format!("havre -H {node} {verb} -m {}\n", self.module);
         let stop = |node: &str| on(node, "stop") + &on(node, "waitstop");
-        let edit = match self.witness {
-            Some(WitnessChange::Restore) => {
-                let edit = "remove quorum= from <service> in userconfig.xml";
-                format!("# on {}: {edit}\nhavre module config -m {}\n", self.keep, self.module)
+        let prim = if self.force { "prim --force" } else { "prim" };
+        match self.witness {
+            Some(WitnessChange::Restore) => return on(&self.keep, "prim --with-witness"),
+            Some(WitnessChange::Drop) => {
+                return on(&self.keep, &format!("{prim} --without-witness"));
             }
-            _ => {
-                let edit = "# write <service quorum=\"none\" ...> in userconfig.xml\n".to_owned();
-                edit + &on(&self.keep, "module config")
-            }
-        };
+            None => {}
+        }
         let steps = [
             (self.other_answers, stop(&self.other)),
             (!self.serves, stop(&self.keep)),
-            (self.witness.is_some(), edit),
-            (!self.serves, on(&self.keep, if self.force { "prim --force" } else { "prim" })),
+            (!self.serves, on(&self.keep, prim)),
             (self.other_answers, on(&self.other, "second")),
         ];
         steps.into_iter().filter_map(|(needed, lines)| needed.then_some(lines)).collect()
@@ -188,7 +191,7 @@ impl<'a> Steps<'a> {
         }
         let restores = chosen.witness == Some(WitnessChange::Restore);
         let mut outcome = Ok(());
-        if restores || !is_primary(self.status(keep).await?.state) {
+        if chosen.witness.is_some() || !is_primary(self.status(keep).await?.state) {
             self.stop(keep).await?;
             match chosen.witness {
                 // If the new settings are refused, the application restarts with its previous

@@ -34,7 +34,7 @@ pub(super) fn routes(table: &mut RouteTable) {
 }
 
 /// Why the witness cannot be re-enabled now.
-enum WitnessObstacle {
+pub(super) enum WitnessObstacle {
     NotSwitchedOff,
     NoPrimary,
     NodeDown(String),
@@ -42,7 +42,7 @@ enum WitnessObstacle {
 }
 
 impl WitnessObstacle {
-    fn sentence(&self, l: Language) -> String {
+    pub(super) fn sentence(&self, l: Language) -> String {
         match self {
             Self::NotSwitchedOff => words::witness_not_off(l),
             Self::NoPrimary => words::needs_primary(l),
@@ -53,7 +53,7 @@ impl WitnessObstacle {
 }
 
 /// Returns the steps that re-enable the witness.
-fn steps(
+pub(super) fn steps(
     cluster_status: &ClusterStatus,
     module: &ModuleOverview,
 ) -> Result<ChosenData, WitnessObstacle> {
