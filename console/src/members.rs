@@ -35,7 +35,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-pub(crate) use self::adoption::adopt_modules;
+pub(crate) use self::adoption::{adopt_modules, fetch_newer_settings};
 use crate::{
     context::{Console, ConsoleState},
     routes::{ApiOperation, RouteTable},

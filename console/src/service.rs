@@ -56,6 +56,7 @@ pub fn start(
         tokio::spawn(crate::backup::keep(Arc::clone(&console)));
         tokio::spawn(crate::drill::keep(Arc::clone(&console)));
         tokio::spawn(crate::members::adopt_modules(Arc::clone(&console)));
+        tokio::spawn(crate::members::fetch_newer_settings(Arc::clone(&console)));
         tokio::spawn(crate::exchange::keep(Arc::clone(&console)));
         tokio::spawn(crate::access::serve(console, table));
         std::future::pending().await

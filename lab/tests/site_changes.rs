@@ -218,3 +218,28 @@ fn a_node_without_peer_and_witness_serves_once_its_administrator_disables_the_qu
     assert_eq!(site.whole("shop"), 1);
     assert!((0..2).all(|node| !active_xml(&site, node, "shop").contains("quorum")));
 }
+
+#[test]
+fn a_returning_node_takes_over_the_settings_that_its_primary_has_received() {
+    need::root();
+    let mut site = OperatedCluster::bare(&[]);
+    site.does(0, &format!("module install {}", folder(&site, "shop", 0).display()));
+    site.does(0, "module config -m shop");
+    site.does(0, "prim -m shop");
+    site.reaches(0, "shop", &[State::Alone]);
+    site.does(0, "stop -m shop");
+    site.does(0, "waitstop -m shop");
+    site.cluster.power_off(1).expect("the machine can be killed");
+    let file = site.cluster.state_dir(0).join("modules/shop/conf/userconfig.xml");
+    let [old, new] = [0, 1].map(|number| virtual_address(number).to_string());
+    fs::write(&file, fs::read_to_string(&file).expect("reads").replace(&old, &new))
+        .expect("writes");
+    site.does(0, "module config -m shop --local");
+    site.does(0, "prim -m shop");
+    site.reaches(0, "shop", &[State::Alone]);
+    site.cluster.revive(1).expect("the machine starts again");
+    site.answers(1);
+    site.does(1, "start -m shop");
+    assert_eq!(site.whole("shop"), 0);
+    assert!(active_xml(&site, 1, "shop").contains(&new));
+}

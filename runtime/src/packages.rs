@@ -279,6 +279,19 @@ impl ModuleFolders {
         self.read(&dir, name, id, cluster, &NodeOccupancy::default()).ok()
     }
 
+    /// Returns the signatures of the readable configurations that were active before `module`.
+    pub fn earlier_signatures(
+        &self,
+        module: &InstalledModule,
+        cluster: &ClusterConfig,
+    ) -> Vec<u64> {
+        let InstalledModule { name, id, .. } = module;
+        let earlier = self.earlier(name).unwrap_or_default().into_iter();
+        let read = earlier
+            .flat_map(|it| self.read(&it.dir, name, *id, cluster, &NodeOccupancy::default()));
+        read.map(|it| it.signature).collect()
+    }
+
     /// Lists the installed modules, and whether each one's active folder matches its installed
     /// folder.
     ///

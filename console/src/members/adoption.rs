@@ -1,6 +1,8 @@
 //! Installs and starts the modules that a membership change has placed on this node. The node
 //! fetches them itself, so the work continues after any interruption.
 
+mod newer_settings;
+
 use std::{
     collections::BTreeSet,
     fs,
@@ -37,6 +39,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
 
+pub(crate) use self::newer_settings::fetch_newer_settings;
 use super::MembersState;
 use crate::{
     context::{Console, ConsoleState},
@@ -70,6 +73,9 @@ struct OfferedModule {
     is_started: bool,
     /// The position of the switch `havre boot`, if it has been set.
     boot: Option<bool>,
+    /// The signatures of the configurations that the active one has replaced.
+    #[serde(default)]
+    earlier: Vec<u64>,
 }
 
 pub(super) fn routes(table: &mut RouteTable) {
@@ -88,9 +94,14 @@ fn conflict(error: impl std::fmt::Display) -> RefusedRequest {
 async fn offer(State(console): ConsoleState) -> Result<Json<OfferedModules>, RefusedRequest> {
     let statuses = console.api.inbox.status().await?.modules;
     let layout = console.membership.config().history.id;
-    let read = move || ModuleFolders::of(console.state_dir()).active(console.membership.config());
+    let read = move || {
+        let (folders, cluster) =
+            (ModuleFolders::of(console.state_dir()), console.membership.config());
+        let with_earlier = |(id, it)| (id, folders.earlier_signatures(&it, cluster), it);
+        folders.active(cluster).map(|all| Vec::from_iter(all.into_iter().map(with_earlier)))
+    };
     let mut modules = Vec::new();
-    for (id, module) in on_a_thread(read).await.map_err(conflict)? {
+    for (id, earlier, module) in on_a_thread(read).await.map_err(conflict)? {
         let (config, status) = (&module.config, statuses.iter().find(|it| it.module == id));
         // A light module belongs to one machine, so no other node adopts it.
         let Some(status) = status.filter(|_| config.service.mode != ServiceMode::Light) else {
@@ -106,6 +117,7 @@ async fn offer(State(console): ConsoleState) -> Result<Json<OfferedModules>, Ref
             id,
             is_started: status.state != ModuleState::Stop || status.peers.iter().any(|it| it.alive),
             boot: status.checks.switches.boot,
+            earlier,
         });
     }
     Ok(Json(OfferedModules { layout, modules }))

@@ -80,7 +80,10 @@ impl ProbedNetwork {
                 let _ = socket.send(&arp::request(mac, own_ip, *host));
             }
             let (end, mut buffer) = (Instant::now() + REPLY_LIMIT, [0; 64]);
-            while let Some(frame) = socket.receive(&mut buffer, end)? {
+            // The second limit ends a flood, in which a frame is always waiting.
+            while let Some(frame) = socket.receive(&mut buffer, end)?
+                && Instant::now() < end + SHARED_PERIOD
+            {
                 if arp::is_reply_to(frame, mac) {
                     return Ok(true);
                 }
