@@ -201,9 +201,8 @@ impl fmt::Display for WaitReason {
             ),
             Self::NoQuorum => f.write_str(
                 "no heartbeat and no witness answers: repair the network or the witness. Only if \
-                 you are certain that the other node is off, run `stop` and then `prim`. With \
-                 quorum=\"lease\", first write quorum=\"none\" into userconfig.xml, and apply it \
-                 with `havre module config -m NAME --local`",
+                 you are certain that the other node is off, run `prim --without-witness`, or \
+                 `stop` and then `prim` if the module uses no witness",
             ),
             Self::LeaseHeld(node) => write!(f, "the witness says that {node} may still be primary"),
             Self::NotInSync => f.write_str(

@@ -203,7 +203,7 @@ fn a_node_without_peer_and_witness_serves_once_its_administrator_disables_the_qu
     }
     site.does(1, "waitstate -m shop WAIT --timeout 60");
     let state_output = site.does(1, "state -m shop -v");
-    assert!(state_output.contains("quorum=\"none\""), "{state_output}");
+    assert!(state_output.contains("--without-witness"), "{state_output}");
     wait_for("the loss of the witness", || site.havre(1, "prim -m shop --without-witness").ok);
     site.reaches(1, "shop", &[State::Alone]);
 

@@ -58,7 +58,7 @@ pub(crate) const KNOWN: [(Mutant, u64); 28] = [
 /// The bugs that random plans do not expose. They appear only if the module has checkers, or if a
 /// particular fault persists. Each bug is listed with a scenario that exposes it.
 const BY_SCENARIO: [(Mutant, &str); 32] = [
-    (Mutant::LastManStops, "unattended/last-man-yields-to-a-forced-node"),
+    (Mutant::LastManStops, "unattended/last-man-keeps-running"),
     (Mutant::ClientNetworkIgnored, "unattended/card-of-the-primary-hangs"),
     (Mutant::HeldNodeKeepsData, "unattended/held-node-passes-its-data-on"),
     (Mutant::WitnessIgnoresHistory, "unattended/witness-misses-a-resync"),
