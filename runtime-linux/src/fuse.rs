@@ -35,6 +35,7 @@ mod beneath;
 mod buffers;
 mod descriptors;
 mod device;
+mod extents;
 mod failure;
 mod holes;
 pub mod intercept;
@@ -61,6 +62,7 @@ mod serve;
 mod syncfs;
 mod times;
 mod tree;
+mod unwritten;
 mod xattrs;
 
 use std::{
@@ -92,6 +94,7 @@ use self::{
     serve::WRITE_BYTES_MAX,
     syncfs::PendingSyncs,
     tree::InodeTree,
+    unwritten::RetryPass,
 };
 pub use self::{
     device::{MountedFileSystem, is_replicated, mounted_at, mounts_at, source, unmount},
@@ -163,6 +166,7 @@ pub struct ServedFiles {
     foreign_warned: bool,
     notices: NoticeSender,
     room: SpaceWatch,
+    retry: RetryPass,
     /// Whether the last read of `/dev/fuse` found no request.
     lull: bool,
     /// Set when the session begins to shut down. From then on, the kernel's cache is still written
@@ -216,6 +220,7 @@ impl FuseSession {
         let files = ServedFiles {
             notices: NoticeSender::new(&device),
             room: SpaceWatch::new(),
+            retry: RetryPass::Idle,
             lull: false,
             device,
             tree,
@@ -327,7 +332,7 @@ impl FuseSession {
                 }
             }
         }
-        handled += self.advance_syncs(interceptor);
+        handled += self.advance_syncs(interceptor) + u32::from(self.retry_unwritten(interceptor));
         if handled == 0 { TurnOutcome::Idle } else { TurnOutcome::Handled(handled) }
     }
 
@@ -420,7 +425,7 @@ impl ServedFiles {
     /// returns `None`, the interceptor must call `apply`.
     pub fn raw(&mut self, operation: &Operation) -> Option<DirectCall> {
         match operation.action {
-            FileAction::Sync { node: Some(node), data_only } => {
+            FileAction::Sync { node: Some(node), data_only, .. } => {
                 let handle: Arc<OwnedFd> = self.tree.handle(node).ok()?;
                 Some(if data_only {
                     DirectCall::SyncData(handle)
@@ -458,10 +463,11 @@ impl ServedFiles {
     fn finish(
         &mut self,
         mut operation: Operation,
-        outcome: Result<ActionOutcome, Errno>,
+        mut outcome: Result<ActionOutcome, Errno>,
     ) -> AppliedOperation {
         self.unapplied.remove(operation.ticket);
         let effect = operation.conclude(outcome.as_ref().err().copied());
+        self.track_unwritten(&operation, &outcome);
         match operation.action {
             // Record that the backing file's mtime has changed, because the kernel may not report
             // it. No report follows a write that fails for lack of space. Nor does one follow a
@@ -472,6 +478,10 @@ impl ServedFiles {
             {
                 self.tree.note_moved(node);
             }
+            FileAction::Sync { incomplete: true, .. } => {
+                outcome = outcome.and(Ok(ActionOutcome::Partly(Errno::NOSPC)));
+                self.retry.begin();
+            }
             FileAction::Sync { node: Some(node), .. } if outcome.is_ok() => self.tree.synced(node),
             FileAction::SetAttributes { node, .. } | FileAction::TellTime { node }
                 if operation.unique.is_none() =>
@@ -479,6 +489,9 @@ impl ServedFiles {
                 self.release_held(node);
             }
             _ => {}
+        }
+        if let (FileAction::Write { node, .. }, None) = (&operation.action, operation.unique) {
+            self.release_held(*node);
         }
         AppliedOperation { operation, outcome, effect }
     }

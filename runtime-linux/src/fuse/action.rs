@@ -51,7 +51,7 @@ pub(super) enum NotedTime {
 }
 
 /// The change that a request asks for. `TellTime` changes nothing locally. It only sends the local
-/// file's modification time to the peer.
+/// file's modification time to the peer. An `incomplete` sync misses data that wait for disk space.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum FileAction {
     Write { node: u64, offset: u64, kill: bool, cached: bool, direct: bool, data_only: bool },
@@ -68,7 +68,7 @@ pub(super) enum FileAction {
     CopyRange { from: FileRange, to: FileRange, wide: bool, kill: bool },
     SetXattr { node: u64, name: Box<[u8]>, value: Box<[u8]>, flags: u32, kill: bool },
     RemoveXattr { node: u64, name: Box<[u8]> },
-    Sync { node: Option<u64>, data_only: bool },
+    Sync { node: Option<u64>, data_only: bool, incomplete: bool },
 }
 
 impl FileAction {

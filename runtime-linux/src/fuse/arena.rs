@@ -15,7 +15,7 @@
 //! | u64 | node number | parent's node number |
 //! | u64 | lookup count | child's node number |
 //! | u64 | file ID | 0 |
-//! | bytes | generation (u32), then 1 if the file was read through the cache | name |
+//! | bytes | generation (u32), was read through the cache (u8), has unwritten data (u8) | name |
 //!
 //! The name of the memory file shows whether the mount is from release 0.3.0 or earlier. Those
 //! releases do not note reads.
@@ -40,6 +40,7 @@ const TAG_NAME: u8 = 2;
 const COUNT_AT: u64 = 16;
 const FILE_AT: u64 = 24;
 const READ_AT: usize = FIXED_BYTES + 4;
+const UNWRITTEN_AT: usize = READ_AT + 1;
 
 /// Position of a slot, in units.
 pub(super) type ArenaSlot = u32;
@@ -55,6 +56,7 @@ pub(super) struct NodeRow {
     /// The inode generation, or 0 if the row was written by a release without generations.
     pub(super) generation: u32,
     pub(super) may_be_read: bool,
+    pub(super) has_unwritten: bool,
 }
 
 /// A name as stored in the table.
@@ -122,6 +124,7 @@ impl InodeTable {
                         .and_then(|bytes| Some(u32::from_ne_bytes(*bytes.first_chunk()?)))
                         .unwrap_or(0),
                     may_be_read: is_inherited || slot.get(READ_AT) == Some(&1),
+                    has_unwritten: slot.get(UNWRITTEN_AT) == Some(&1),
                 }),
                 TAG_NAME => {
                     let len = usize::from(u16::from_ne_bytes([fixed[2], fixed[3]]));
@@ -173,6 +176,10 @@ impl InodeTable {
 
     pub(super) fn set_read(&self, slot: ArenaSlot) -> Result<(), Errno> {
         self.write(&[1], Self::position(slot) + READ_AT as u64)
+    }
+
+    pub(super) fn set_unwritten(&self, slot: ArenaSlot, has_any: bool) -> Result<(), Errno> {
+        self.write(&[has_any.into()], Self::position(slot) + UNWRITTEN_AT as u64)
     }
 
     /// Frees a slot. `name` is the name that the slot holds, or empty for a node.
@@ -266,6 +273,7 @@ mod tests {
         arena.set_file(node, 99)?;
         arena.set_generation(node, 6)?;
         arena.set_read(node)?;
+        arena.set_unwritten(node, true)?;
         arena.remove(short, b"a")?;
         let again = arena.add_name(5, 12, b"b")?;
         assert_eq!(again, short, "a freed slot is used again");
@@ -281,6 +289,7 @@ mod tests {
             file: 99,
             generation: 6,
             may_be_read: true,
+            has_unwritten: true,
         };
         assert_eq!(nodes, [row]);
         names.sort_by_key(|row| row.parent);

@@ -94,6 +94,9 @@ impl ServedFiles {
         error: Errno,
     ) -> bool {
         match (&operation.action, operation.range.clone(), operation.unique) {
+            // These data are kept, and will be written again.
+            (FileAction::Write { cached: true, .. }, _, unique)
+                if unique.is_none() || matches!(kind_of(error), CallError::NoRoom) => {}
             (FileAction::Write { node, cached: true, .. }, Some(bytes), _) => {
                 self.notices.send(Notice::Refused { stale: (*node, bytes) })
             }

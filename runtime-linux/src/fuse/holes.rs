@@ -6,7 +6,13 @@
 //!
 //! Sources: Linux `fs/fuse/file.c` (`fuse_lseek`, `fuse_launder_folio`).
 
-use std::ops::Range;
+use std::{
+    ops::Range,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
 
 use rustix::{
     fs::{SeekFrom, seek},
@@ -25,6 +31,8 @@ pub(super) struct HoleSearch {
     pub(super) node: u64,
     file: SharedDescriptor,
     to: SeekFrom,
+    /// Whether the mount has data that wait for disk space. They may belong into a hole.
+    has_unwritten: Arc<AtomicBool>,
 }
 
 impl HoleSearch {
@@ -41,7 +49,8 @@ impl HoleSearch {
             to => (seek(file, to)?, len),
         };
         let hole = start..seek(file, SeekFrom::Data(start)).unwrap_or(len);
-        if !hole.is_empty() && write_back(hole.clone()).is_err() {
+        let has_unwritten = || self.has_unwritten.load(Ordering::SeqCst);
+        if !hole.is_empty() && (write_back(hole.clone()).is_err() || has_unwritten()) {
             return Ok(without_holes);
         }
         // Nothing is known of the cache beyond that hole.
@@ -67,7 +76,8 @@ impl ServedFiles {
             libc::SEEK_HOLE => SeekFrom::Hole(offset),
             _ => return Err(Errno::INVAL),
         };
-        let search = HoleSearch { node, file: self.tree.handle(node)?, to };
+        let has_unwritten = self.tree.watch_unwritten();
+        let search = HoleSearch { node, file: self.tree.handle(node)?, to, has_unwritten };
         // The kernel reads a page of a hole before it lets a mapping change that page.
         let mut may_be_mapped = false;
         let found = search.run(|_| {

@@ -119,7 +119,7 @@ impl ServedFiles {
                 Ok(ActionOutcome::Done)
             }
             FileAction::RemoveXattr { node, name } => self.remove_xattr(operation, node, &name),
-            FileAction::Sync { node, data_only } => self.sync(node, data_only),
+            FileAction::Sync { node, data_only, .. } => self.sync(node, data_only),
         }
     }
 
@@ -199,6 +199,9 @@ impl ServedFiles {
         node: u64,
         offset: u64,
     ) -> Result<ActionOutcome, Errno> {
+        if self.is_superseded(operation, node, offset) {
+            return Err(Errno::STALE);
+        }
         let handle = self.tree.handle(node)?;
         self.tree.look_for_capability(node)?;
         let payload = operation.payload();
@@ -225,6 +228,7 @@ impl ServedFiles {
         let (file, len) = (self.tree.handle(node).ok()?, operation.payload.len());
         // An application waits for any other write, and does not expect to wait for the disk.
         let may_bypass_cache = (cached || direct)
+            && operation.unique.is_some()
             && len >= DIRECT_BYTES_MIN
             && self.tree.look_for_capability(node).is_ok()
             && self.tree.lacks_xattr(node, b"security.capability")

@@ -131,6 +131,20 @@ impl ServedFiles {
         Some(operation)
     }
 
+    /// Creates the operation that writes the first of a file's unwritten data.
+    pub(super) fn prepare_retry(&mut self, id: FileId, node: u64) -> Option<Operation> {
+        let (offset, data) = self.tree.unwritten(node)?.first()?;
+        let (kill, cached, direct) = (false, true, false);
+        let draft = OperationDraft {
+            action: FileAction::Write { node, offset, kill, cached, direct, data_only: true },
+            changes: vec![ReplicatedChange::Write { id, offset, len: data.len() as u32 }],
+            file: Some((node, Some(offset..offset + data.len() as u64))),
+            payload: 0..data.len(),
+        };
+        let buffer = bytes::BytesMut::from(data).into();
+        self.operation(draft, None, buffer).ok().inspect(|_| self.tree.hold(node))
+    }
+
     fn operation(
         &mut self,
         draft: OperationDraft,
@@ -251,12 +265,14 @@ impl ServedFiles {
                 let (_, flags) = (reader.u64()?, reader.u32()?);
                 let target = self.target(node);
                 let data_only = flags & FSYNC_FDATASYNC != 0;
-                let action = FileAction::Sync { node: Some(node), data_only };
+                let incomplete = self.tree.unwritten(node).is_some();
+                let action = FileAction::Sync { node: Some(node), data_only, incomplete };
                 Ok(OperationDraft::new(action, vec![ReplicatedChange::Sync { target }])
                     .on(node, None))
             }
             op::SYNCFS => {
-                let action = FileAction::Sync { node: None, data_only: false };
+                let incomplete = self.tree.has_unwritten();
+                let action = FileAction::Sync { node: None, data_only: false, incomplete };
                 Ok(OperationDraft::new(action, vec![ReplicatedChange::Sync { target: None }]))
             }
             _ => Err(Errno::NOSYS),
@@ -491,6 +507,10 @@ impl ServedFiles {
     ) -> Result<OperationDraft, Errno> {
         if !self.options.copy_range {
             return Err(Errno::NOSYS);
+        }
+        if self.tree.has_unwritten() {
+            // The kernel then copies with reads and writes.
+            return Err(Errno::OPNOTSUPP);
         }
         let (_, from_offset) = (reader.u64()?, reader.u64()?);
         let (to_node, _, to_offset) = (reader.u64()?, reader.u64()?, reader.u64()?);

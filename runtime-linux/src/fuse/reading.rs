@@ -76,15 +76,15 @@ impl ServedFiles {
             self.tree.cached(node)?;
         }
         let file = self.tree.handle(node)?;
-        if size < LARGE_BYTES {
-            return self.read_into_reply(&file, offset, size).map(Some);
+        if size < LARGE_BYTES || self.tree.unwritten(node).is_some() {
+            return self.read_into_reply(node, offset, size).map(Some);
         }
         let pipe = self.reply_pipe.take().map_or_else(ReplyPipe::new, Ok);
         self.reply_pipe =
             pipe.and_then(|pipe| pipe.reply((&self.device, unique), &file, offset, size)).ok();
         let reply = match self.reply_pipe {
             Some(_) => None,
-            None => Some(self.read_into_reply(&file, offset, size)?),
+            None => Some(self.read_into_reply(node, offset, size)?),
         };
         let behind = offset % DROPPED_BYTES;
         let len = NonZeroU64::new(behind + size as u64);
@@ -93,7 +93,8 @@ impl ServedFiles {
         Ok(reply)
     }
 
-    fn read_into_reply(&mut self, file: &OwnedFd, offset: u64, size: usize) -> Result<(), Errno> {
+    fn read_into_reply(&mut self, node: u64, offset: u64, size: usize) -> Result<(), Errno> {
+        let file = &*self.tree.handle(node)?;
         // The buffer never shrinks, so memory is zeroed only when a read is longer than all earlier
         // ones.
         let data = &mut self.data;
@@ -108,6 +109,11 @@ impl ServedFiles {
                 Err(Errno::INTR) => {}
                 Err(error) => return Err(error),
             }
+        }
+        if let Some(unwritten) = self.tree.unwritten(node) {
+            data[filled..size].fill(0);
+            filled = filled.max(unwritten.end().saturating_sub(offset).min(size as u64) as usize);
+            unwritten.overlay(offset, &mut data[..filled]);
         }
         self.data_len = Some(filled);
         Ok(())

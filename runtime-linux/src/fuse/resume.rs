@@ -62,7 +62,9 @@ impl FuseSession {
     /// [`DescriptorKeeper`](super::DescriptorKeeper).
     ///
     /// # Errors
-    /// Fails if the node table cannot be read or the mount is gone.
+    /// Fails if the node table cannot be read or the mount is gone. Returns `ENOSPC` if data that
+    /// waited for disk space have died with the daemon, because the application must not continue
+    /// without them.
     pub fn resume(
         directory: &Path,
         parts: SessionDescriptors<OwnedFd>,
@@ -70,6 +72,9 @@ impl FuseSession {
         options: MountOptions,
     ) -> Result<Self, Errno> {
         let (arena, nodes, names) = InodeTable::load(parts.table)?;
+        if nodes.iter().any(|row| row.has_unwritten) {
+            return Err(Errno::NOSPC);
+        }
         let options = MountOptions { cache: arena.cache, ..options };
         let mut tree =
             InodeTree::new(options.root, parts.directory, arena, options.descriptors_max)?;
@@ -77,6 +82,11 @@ impl FuseSession {
         let mut session =
             Self::assemble(directory, FuseDevice::adopt(parts.device)?, tree, options);
         session.files.warnings.extend(device::lacks_syncfs(directory));
+        if options.caches_writes() {
+            let text = "this mount is from an earlier release, and reports a full disk too late \
+                        for some programs; the next switchover replaces it";
+            session.files.warnings.push(text.to_owned());
+        }
         session.take_interrupts();
         session.files.device.request_resend()?;
         // The kernel may have cached a listing of release 0.3.0, which shows the housekeeping

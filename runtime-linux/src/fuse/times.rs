@@ -16,13 +16,15 @@ use super::{
 const GROWN_BYTES_MIN: u32 = 16 << 10;
 
 impl FuseSession {
-    /// Submits the deferred modification times, and makes the descriptor store read its queued
-    /// messages. Call this about once a second, and before a clean shutdown.
+    /// Submits the deferred modification times and unwritten data, and makes the descriptor store
+    /// read its queued messages. Call this about once a second, and before a clean shutdown.
     pub fn settle(&mut self, interceptor: &mut impl Interceptor) {
         self.files.keeper.settle();
         if std::mem::take(&mut self.files.lull) {
             self.files.tree.lull();
         }
+        self.files.retry.begin();
+        self.retry_unwritten(interceptor);
         self.settle_times(interceptor);
     }
 

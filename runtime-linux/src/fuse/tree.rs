@@ -20,6 +20,7 @@ mod numbers;
 mod restoring;
 mod times;
 mod traits;
+mod unwritten;
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -35,7 +36,7 @@ use rustix::{
 };
 
 pub(super) use self::forgetting::DroppedInode;
-use self::{flushing::CacheState, times::FileTimes};
+use self::{flushing::CacheState, times::FileTimes, unwritten::UnwrittenData};
 use super::{
     abi::ROOT,
     arena::{ArenaSlot, InodeTable},
@@ -89,8 +90,8 @@ struct FileInode {
     /// Distinguishes the file from earlier files with the same number. 0 if the kernel was given no
     /// generation.
     generation: u32,
-    /// The number of pending operations that apply a deferred modification time to this node. They
-    /// keep the node alive even if the kernel forgets it.
+    /// The number of Havre's own pending changes of this node, such as a deferred modification
+    /// time. They keep the node alive even if the kernel forgets it.
     held: u32,
     /// Whether the node is in [`InodeTree::idle`].
     idle: bool,
@@ -132,6 +133,7 @@ pub(super) struct InodeTree {
     /// The nodes that have a deferred modification time.
     noted: Vec<u64>,
     kernel_keeps_times: bool,
+    unwritten: UnwrittenData,
     /// Nodes that are kept although the kernel has forgotten them, oldest first.
     idle: VecDeque<u64>,
     gone: Vec<DroppedInode>,
@@ -172,6 +174,7 @@ impl InodeTree {
             descriptors: DescriptorQueue::new(descriptors_max),
             noted: Vec::new(),
             kernel_keeps_times: false,
+            unwritten: UnwrittenData::default(),
             idle: VecDeque::new(),
             gone: Vec::new(),
             pinned: 0,

@@ -173,6 +173,12 @@ impl InodeTree {
     /// Returns a node's attributes as they are reported to the kernel.
     pub(in crate::fuse) fn as_reported(&mut self, number: u64, mut about: Statx) -> Statx {
         let keeps_times = self.kernel_keeps_times;
+        let unwritten_end = self.unwritten(number).map_or(0, |it| it.end());
+        about.stx_size = about.stx_size.max(unwritten_end);
+        // A mapping may hold data, and `tar --sparse` does not read a file that has no blocks.
+        if about.stx_size > 0 && (unwritten_end > 0 || self.was_read(number)) {
+            about.stx_blocks = about.stx_blocks.max(1);
+        }
         let Some(node) = self.nodes.get_mut(&number) else { return about };
         about.stx_nlink = about.stx_nlink.saturating_sub(node.stowed.into());
         if !keeps_times || node.kind != REGULAR {

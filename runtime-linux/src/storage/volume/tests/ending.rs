@@ -4,7 +4,7 @@
 use std::{
     fs::{self, File},
     io::Write as _,
-    os::unix::fs::FileExt as _,
+    os::unix::fs::{FileExt as _, MetadataExt as _},
     path::Path,
 };
 
@@ -19,7 +19,7 @@ use rustix::{
     mm::{MapFlags, ProtFlags},
 };
 
-use super::{Pair, ended, pattern};
+use super::{Pair, ended, faults::SmallDisk, pattern, room::served_from};
 use crate::storage::volume::testkit::{Tree, assert_equal, until};
 
 const PAGE: usize = 4096;
@@ -125,10 +125,44 @@ fn a_search_for_holes_finds_what_a_mapping_has_written() {
     let pair = Pair::running(BarrierAcknowledgement::Received, WriteMode::Back);
     for (to, expected) in [(SeekFrom::Data(0), 0), (SeekFrom::Hole(0), Mapped::LEN as u64)] {
         let mapped = Mapped::new(&pair.source.path(&expected.to_string()));
+        assert_ne!(mapped.file.metadata().expect("stat").blocks(), 0);
         assert_eq!(rustix::fs::seek(&mapped.file, to), Ok(expected));
         mapped.file.write_all_at(b"far", 1 << 30).expect("write");
         assert_eq!(rustix::fs::seek(&mapped.file, SeekFrom::Data(1 << 29)), Ok(1 << 30));
     }
+}
+
+#[test]
+fn what_a_mapping_writes_on_a_full_disk_is_kept_until_there_is_room() {
+    need::root();
+    let disk = SmallDisk::new(16 << 20);
+    let pair = served_from(&disk);
+    let (path, filler) = (pair.source.path("mapped"), disk.mount.join("filler"));
+    fs::write(&filler, pattern(16 << 20, 0)).expect_err("the disk is full");
+    let filler = File::options().write(true).open(filler).expect("open");
+    filler.set_len(filler.metadata().expect("stat").len() - 100_000).expect("truncate");
+    let mapped = Mapped::new(&path);
+    let mut content = vec![0; Mapped::LEN];
+    (0..PAGES).for_each(|page| content[page * PAGE] = page as u8 | 1);
+    for _ in 0..3 {
+        assert_eq!(rustix::fs::fsync(&mapped.file), Err(rustix::io::Errno::NOSPC));
+    }
+    drop(mapped);
+    let file = File::options().write(true).open(&path).expect("open");
+    rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed).expect("fadvise");
+    assert!(fs::read(&path).expect("read") == content, "the data have vanished");
+    assert_eq!(rustix::fs::seek(&file, SeekFrom::Hole(0)), Ok(Mapped::LEN as u64));
+
+    // Later changes win over the data that wait.
+    content.truncate(300 * PAGE + 7);
+    file.set_len(content.len() as u64).expect("truncate");
+    filler.set_len(0).expect("truncate");
+    content[200 * PAGE] = 0;
+    until("room", || file.write_all_at(&[0], 200 * PAGE as u64).is_ok());
+    until("the repeated writes", || file.sync_all().is_ok());
+    assert!(fs::read(pair.target.path("mapped")).expect("read") == content);
+    drop(file);
+    pair.assert_equal_at_the_end();
 }
 
 #[test]

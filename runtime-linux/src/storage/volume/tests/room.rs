@@ -21,7 +21,7 @@ use rustix::{
 use super::{Pair, TestVolume, faults::SmallDisk, pattern, write_synced};
 use crate::storage::volume::{fs::root_handle, testkit::until};
 
-fn served_from(disk: &SmallDisk) -> Pair {
+pub(super) fn served_from(disk: &SmallDisk) -> Pair {
     let mut pair = Pair::new(Durable, WriteMode::Back);
     let listen = pair.source.settings.listen;
     pair.source = TestVolume::new(disk.mount.clone(), Durable, WriteMode::Back, listen);
