@@ -72,7 +72,7 @@ impl EarlyWriting {
 /// Returns the stretch of the file that this write completes, if the write is long enough.
 fn completed_stretch(offset: u64, len: usize) -> Option<Range<u64>> {
     let end = (offset + len as u64) / STRETCH_BYTES * STRETCH_BYTES;
-    (len >= 2 * PIECE_BYTES && end > offset).then(|| end - STRETCH_BYTES..end)
+    (len >= PIECE_BYTES / 2 && end > offset).then(|| end - STRETCH_BYTES..end)
 }
 
 /// Starts write-back of this range of a file without waiting for it. The next sync reports any
@@ -115,7 +115,8 @@ mod tests {
             Vec::from_iter(offsets.filter_map(|offset| completed_stretch(offset, len)))
         };
         assert_eq!(stretches(200_000), [0..STRETCH_BYTES, STRETCH_BYTES..2 * STRETCH_BYTES]);
-        assert_eq!(stretches(4096), []);
+        assert_eq!(stretches(32 << 10), stretches(200_000));
+        assert_eq!(stretches(16 << 10), []);
     }
 
     #[test]
