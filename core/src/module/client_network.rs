@@ -32,7 +32,7 @@ const PERIOD: Duration = Duration::from_secs(2);
 const LASTING: Duration = Duration::from_secs(10);
 const OP_BIT: u64 = 1 << 45;
 pub(super) const CUT_OFF: &str = "no host on the network of the virtual IP replies, although \
-    another node gets replies; check the network card, its switch port and its VLAN";
+    another node gets replies; check the network interface, its switch port and its VLAN";
 
 /// Sends the probes of one module.
 #[derive(Debug, Clone, Serialize, Deserialize)]

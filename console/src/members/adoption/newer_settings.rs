@@ -79,8 +79,9 @@ async fn fetch(
             claims.take(node).await.map_err(|refusal| anyhow!(refusal.sentence(Language::En)))?;
         }
         let package = &nodes[1].1.download(&format!("{LIST}/{module}")).await?;
+        let distribution = PackageDistribution { module, id: own.module, package, nodes: &nodes };
         tokio::select! {
-            done = apply(PackageDistribution { module, id: own.module, package, nodes: &nodes }) => done,
+            done = apply(distribution) => done,
             never = claims.renew() => match never {},
         }
     };
