@@ -1,7 +1,13 @@
 //! Tests membership changes on real daemons, in the browser and on the command line, while a client
 //! writes.
 
-use std::{fs, os::unix::fs::PermissionsExt as _, process::Command, time::Instant};
+use std::{
+    fs,
+    io::{BufRead as _, BufReader},
+    os::unix::fs::PermissionsExt as _,
+    process::{Child, Command},
+    time::{Duration, Instant},
+};
 
 use havre_core::status::{Phase, State};
 use havre_lab::{
@@ -66,15 +72,19 @@ impl ConsoleSite {
         }
     }
 
-    /// Runs `havre cluster` with these words on a machine, and gives it `code` as its input.
-    fn cluster(&self, node: usize, words: &str, code: &str) -> Result<String, String> {
+    /// Starts `havre cluster` with these words on a machine, and gives it `code` as its input.
+    fn start_cluster(&self, node: usize, words: &str, code: &str) -> Child {
         let mut command = Command::new("sh");
         command
             .args(["-c", &format!("echo '{code}' | \"$0\" cluster {words} 2>&1")])
             .arg(program());
         command.env("HAVRE_STATE_DIR", self.pair.cluster.state_dir(node));
         let child = self.pair.cluster.spawn(node, command.stdout(std::process::Stdio::piped()));
-        let output = child.and_then(std::process::Child::wait_with_output).expect("it runs");
+        child.expect("it runs")
+    }
+
+    fn cluster(&self, node: usize, words: &str, code: &str) -> Result<String, String> {
+        let output = self.start_cluster(node, words, code).wait_with_output().expect("it ends");
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
         if output.status.success() { Ok(text) } else { Err(text) }
     }
@@ -184,6 +194,29 @@ fn the_browser_replaces_a_server_adds_one_moves_the_secondary_and_replaces_the_w
     site.open(third.number, "/").wait_for_verdict("protected");
     site.fails_over(0, third.number, client, begun);
     assert!(site.pair.status(1).is_some_and(|it| !it.application));
+}
+
+#[test]
+fn the_primary_outlives_a_secondary_that_dies_while_a_dead_witness_is_replaced() {
+    let mut site = ConsoleSite::start();
+    let client = site.client();
+    site.pair.cluster.power_off(WITNESS).expect("off");
+    let witness = site.new_machine("witness2");
+    let safeguards = || site.pair.status(0).and_then(|it| it.safeguards);
+    assert!(comes_true(|| safeguards().is_some_and(|it| it.witness_overdue)));
+    let words = format!("set-witness {}", witness.address);
+    let mut change = site.start_cluster(0, &words, &witness.code);
+    let mut lines = BufReader::new(change.stdout.take().expect("a pipe")).lines();
+    assert!(lines.any(|line| line.expect("text").contains("committed")));
+    site.pair.cluster.power_off(1).expect("off");
+    let is_last_man = || site.pair.status(0).is_some_and(|it| it.state == State::Alone);
+    assert!(comes_true(is_last_man));
+    // A lease that depended on the secondary would end in this time.
+    std::thread::sleep(Duration::from_secs(5));
+    assert!(client.wait_for(5, LIMIT));
+    assert_eq!(site.pair.status(0).expect("it runs").starts, 1, "the application restarted");
+    site.pair.cluster.power_off(0).expect("off");
+    change.wait().expect("it ends with its machine");
 }
 
 #[test]
