@@ -94,7 +94,7 @@ use self::{
     serve::WRITE_BYTES_MAX,
     syncfs::PendingSyncs,
     tree::InodeTree,
-    unwritten::RetryPass,
+    unwritten::WriteRetries,
 };
 pub use self::{
     device::{MountedFileSystem, is_replicated, mounted_at, mounts_at, source, unmount},
@@ -166,7 +166,7 @@ pub struct ServedFiles {
     foreign_warned: bool,
     notices: NoticeSender,
     room: SpaceWatch,
-    retry: RetryPass,
+    retries: WriteRetries,
     /// Whether the last read of `/dev/fuse` found no request.
     lull: bool,
     /// Set when the session begins to shut down. From then on, the kernel's cache is still written
@@ -220,7 +220,7 @@ impl FuseSession {
         let files = ServedFiles {
             notices: NoticeSender::new(&device),
             room: SpaceWatch::new(),
-            retry: RetryPass::Idle,
+            retries: WriteRetries::default(),
             lull: false,
             device,
             tree,
@@ -332,7 +332,7 @@ impl FuseSession {
                 }
             }
         }
-        handled += self.advance_syncs(interceptor) + u32::from(self.retry_unwritten(interceptor));
+        handled += self.advance_syncs(interceptor) + u32::from(self.advance_retries(interceptor));
         if handled == 0 { TurnOutcome::Idle } else { TurnOutcome::Handled(handled) }
     }
 
@@ -391,7 +391,7 @@ impl FuseSession {
         self.report_dropped(interceptor);
     }
 
-    fn change(
+    fn submit(
         &mut self,
         header: RequestHeader,
         buffer: RequestBuffer,
@@ -480,7 +480,6 @@ impl ServedFiles {
             }
             FileAction::Sync { incomplete: true, .. } => {
                 outcome = outcome.and(Ok(ActionOutcome::Partly(Errno::NOSPC)));
-                self.retry.begin();
             }
             FileAction::Sync { node: Some(node), .. } if outcome.is_ok() => self.tree.synced(node),
             FileAction::SetAttributes { node, .. } | FileAction::TellTime { node }

@@ -200,17 +200,16 @@ impl ServedFiles {
         offset: u64,
     ) -> Result<ActionOutcome, Errno> {
         if self.is_superseded(operation, node, offset) {
-            return Err(Errno::STALE);
+            return Err(super::unwritten::SUPERSEDED);
         }
         let handle = self.tree.handle(node)?;
         self.tree.look_for_capability(node)?;
         let payload = operation.payload();
         let write = || write_at(&*handle, payload, offset);
-        let (written, result) = if self.room.is_scarce(&*handle, payload.len() as u64) {
-            as_owner(&*handle, write)?
-        } else {
-            write()
-        };
+        // Data that would be lost with the mount may use the space that is reserved for root.
+        let is_last_try = operation.unique.is_none() && self.ending.is_some();
+        let is_limited = !is_last_try && self.room.is_scarce(&*handle, payload.len() as u64);
+        let (written, result) = if is_limited { as_owner(&*handle, write)? } else { write() };
         if written == 0
             && let Err(error) = result
         {

@@ -16,15 +16,17 @@ use super::{
 const GROWN_BYTES_MIN: u32 = 16 << 10;
 
 impl FuseSession {
-    /// Submits the deferred modification times and unwritten data, and makes the descriptor store
-    /// read its queued messages. Call this about once a second, and before a clean shutdown.
+    /// Submits the deferred modification times, and makes the descriptor store read its queued
+    /// messages. Call this about once a second, and before a clean shutdown. The next turn retries
+    /// the data that wait for disk space.
     pub fn settle(&mut self, interceptor: &mut impl Interceptor) {
         self.files.keeper.settle();
         if std::mem::take(&mut self.files.lull) {
             self.files.tree.lull();
         }
-        self.files.retry.begin();
-        self.retry_unwritten(interceptor);
+        if !self.is_retrying() {
+            self.retry_unwritten();
+        }
         self.settle_times(interceptor);
     }
 

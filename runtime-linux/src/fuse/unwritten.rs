@@ -5,47 +5,107 @@
 //! While such data wait here, reads return them and syncs fail. They are repeated as ordinary
 //! writes, so both copies stay equal.
 
+use std::{ffi::OsStr, os::unix::ffi::OsStrExt as _, path::PathBuf};
+
+use bytes::BytesMut;
 use havre_core::replication::record::{AllocateMode, FileId, ReplicatedChange};
 use rustix::io::Errno;
 
 use super::{
-    FuseSession, Interceptor, Operation, ServedFiles, action::FileAction, notices::Notice,
+    FuseSession, Interceptor, Operation, ServedFiles,
+    abi::{RequestHeader, op},
+    action::FileAction,
+    buffers::RequestBuffer,
+    notices::Notice,
     perform::ActionOutcome,
 };
 
+/// The result of a repeated write whose data have been replaced in the meantime.
+pub(super) const SUPERSEDED: Errno = Errno::CANCELED;
+
 /// A pass over the files that have unwritten data. It leaves each file at its first failure.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum RetryPass {
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+enum RetryPass {
+    #[default]
     Idle,
     ContinuesAt(FileId),
     Writing,
 }
 
-impl RetryPass {
-    pub(super) fn begin(&mut self) {
-        if *self == Self::Idle {
-            *self = Self::ContinuesAt(FileId(0));
-        }
-    }
+type SyncRequests = Vec<(RequestHeader, RequestBuffer)>;
+
+#[derive(Debug, Default)]
+pub(super) struct WriteRetries {
+    pass: RetryPass,
+    /// The syncs that wait for the end of this pass.
+    syncs: SyncRequests,
+    /// If another pass is wanted, the syncs that wait for that one.
+    next: Option<SyncRequests>,
 }
 
 impl FuseSession {
-    /// Returns whether a write was submitted.
-    pub(super) fn retry_unwritten(&mut self, interceptor: &mut impl Interceptor) -> bool {
-        let files = &mut self.files;
-        let RetryPass::ContinuesAt(start) = files.retry else { return false };
-        if files.unapplied.moves_names() {
-            return false;
+    /// Returns the paths of the files whose data wait for disk space.
+    pub fn unwritten_files(&mut self) -> Vec<PathBuf> {
+        let (tree, mut start, mut paths) = (&mut self.files.tree, FileId(0), Vec::new());
+        while let Some((id, node)) = tree.next_unwritten(start) {
+            start = FileId(id.0 + 1);
+            let place = tree.location(node);
+            paths.extend(place.map(|it| self.directory.join(OsStr::from_bytes(&it.path))));
         }
-        let next = files.tree.next_unwritten(start);
-        let operation = next.and_then(|(id, node)| files.prepare_retry(id, node));
-        files.retry = if operation.is_some() { RetryPass::Writing } else { RetryPass::Idle };
-        operation.map(|operation| interceptor.submit(files, operation)).is_some()
+        paths
+    }
+
+    /// Makes the following turns try all those data once more.
+    pub fn retry_unwritten(&mut self) {
+        if self.files.tree.has_unwritten() {
+            self.files.retries.next.get_or_insert_default();
+        }
+    }
+
+    pub fn is_retrying(&self) -> bool {
+        let retries = &self.files.retries;
+        !self.ended && (retries.pass != RetryPass::Idle || retries.next.is_some())
+    }
+
+    /// Submits a change. A sync first waits until its unwritten data have been tried again.
+    pub(super) fn change(
+        &mut self,
+        header: RequestHeader,
+        buffer: RequestBuffer,
+        interceptor: &mut impl Interceptor,
+    ) {
+        match header.opcode {
+            op::FSYNC if self.files.tree.unwritten(header.node).is_some() => {}
+            op::SYNCFS if self.files.tree.has_unwritten() => {}
+            _ => return self.submit(header, buffer, interceptor),
+        }
+        let request = BytesMut::from(&buffer[..header.len as usize]).into();
+        self.files.retries.next.get_or_insert_default().push((header, request));
+        self.files.recycle(buffer);
+    }
+
+    /// Returns whether a pass has advanced.
+    pub(super) fn advance_retries(&mut self, interceptor: &mut impl Interceptor) -> bool {
+        let (retries, is_held) = (&mut self.files.retries, self.files.unapplied.moves_names());
+        if let Some(syncs) = retries.next.take_if(|_| retries.pass == RetryPass::Idle) {
+            (retries.pass, retries.syncs) = (RetryPass::ContinuesAt(FileId(0)), syncs);
+        }
+        let (RetryPass::ContinuesAt(start), false) = (retries.pass, is_held) else { return false };
+        let next = self.files.tree.next_unwritten(start);
+        if let Some(operation) = next.and_then(|(id, node)| self.files.prepare_retry(id, node)) {
+            self.files.retries.pass = RetryPass::Writing;
+            interceptor.submit(&mut self.files, operation);
+        } else {
+            self.files.retries.pass = RetryPass::Idle;
+            for (header, request) in std::mem::take(&mut self.files.retries.syncs) {
+                self.submit(header, request, interceptor);
+            }
+        }
+        true
     }
 }
 
 impl ServedFiles {
-    /// Returns whether this is a repeated write whose data have been replaced in the meantime.
     pub(super) fn is_superseded(&self, operation: &Operation, node: u64, offset: u64) -> bool {
         let first = || self.tree.unwritten(node)?.first();
         operation.unique.is_none() && first() != Some((offset, operation.payload()))
@@ -70,8 +130,8 @@ impl ServedFiles {
         self.tree.drop_unwritten(file.id, range.start..replaced);
         let FileAction::Write { node, cached: true, .. } = operation.action else { return };
         if operation.unique.is_none() {
-            let has_failed = replaced < range.end;
-            self.retry = RetryPass::ContinuesAt(FileId(file.id.0 + u64::from(has_failed)));
+            let has_failed = replaced < range.end && !matches!(outcome, Err(SUPERSEDED));
+            self.retries.pass = RetryPass::ContinuesAt(FileId(file.id.0 + u64::from(has_failed)));
         } else if let Err(error) | Ok(ActionOutcome::Partly(error)) = outcome
             && matches!(*error, Errno::NOSPC | Errno::DQUOT)
         {

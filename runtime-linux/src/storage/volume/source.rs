@@ -112,6 +112,8 @@ pub(super) struct SourceDataPath {
     next_ticket: u32,
     /// The command to stop, which waits here until the kernel has written back its cache.
     closing: Option<(OpId, SourceCommand)>,
+    /// Whether the kernel has written back its cache for the command in `closing`.
+    is_written_back: bool,
     trust: SyncTrust,
     direct: DirectWriter<AdmittedOperation>,
     flushing: Flushing,
@@ -180,6 +182,7 @@ impl SourceDataPath {
                     free: Vec::new(),
                     next_ticket: 0,
                     closing: None,
+                    is_written_back: false,
                     trust: settings.trust.clone(),
                     direct,
                     flushing: Flushing::new(FlushRing::new(waker)),
@@ -324,7 +327,7 @@ impl SourceDataPath {
             active = true;
         }
         active |= self.take_flushes();
-        active |= self.take_reports();
+        active |= self.take_reports() | self.close();
         active |= self.take_offline_changes() | self.take_out_of_band_writers();
         active |= self.take_peer();
         if self.closing.is_some() && self.state.machine.is_held_up() {
@@ -340,6 +343,7 @@ impl SourceDataPath {
         if self.settle_at.is_some_and(|at| at <= now) {
             self.settle_at = None;
             self.settle_times();
+            active |= self.sessions.iter().any(FuseSession::is_retrying);
         } else if (active || late) && self.settle_at.is_none() {
             self.settle_at = Some(now + SETTLE_PERIOD);
         }
@@ -434,7 +438,7 @@ impl SourceDataPath {
             match report {
                 SourceReport::Synced(ok) => self.feed(SourceInput::Synced { ok }),
                 SourceReport::Flushed(ticket, result) => self.flushed(ticket, result),
-                SourceReport::WrittenBack => self.close(),
+                SourceReport::WrittenBack => self.written_back(),
             }
             active = true;
             self.run();

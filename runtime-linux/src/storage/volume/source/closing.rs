@@ -1,11 +1,13 @@
 //! Shuts down a source. The kernel's cached writes are written back before the state machine
 //! closes.
 
-use havre_core::replication::source::SourceInput;
+use havre_core::{effect::VolumeEvent, replication::source::SourceInput};
 use havre_replication::driver::SourceDriver as _;
 
 use super::{SourceDataPath, SourceReport};
 use crate::fuse::FuseSession;
+
+const NAMED_FILES_MAX: usize = 20;
 
 impl SourceDataPath {
     /// Starts writing back the kernel's cached changes on a helper thread, while this thread
@@ -28,10 +30,28 @@ impl SourceDataPath {
         });
     }
 
-    pub(super) fn close(&mut self) {
-        if let Some((op, command)) = self.closing.take() {
-            self.settle_times();
-            self.input(SourceInput::Command { op, command });
+    pub(super) fn written_back(&mut self) {
+        self.is_written_back = true;
+        self.sessions.iter_mut().for_each(FuseSession::retry_unwritten);
+    }
+
+    /// Closes the state machine if nothing is left to write. Returns whether it has done so.
+    pub(super) fn close(&mut self) -> bool {
+        if !self.is_written_back || self.sessions.iter().any(FuseSession::is_retrying) {
+            return false;
         }
+        self.is_written_back = false;
+        let Some((op, command)) = self.closing.take() else { return false };
+        let lost = Vec::from_iter(self.sessions.iter_mut().flat_map(FuseSession::unwritten_files));
+        for (index, path) in lost.iter().enumerate().take(NAMED_FILES_MAX) {
+            let (path, number, count) = (path.display(), index + 1, lost.len());
+            self.state.reports.events.push(VolumeEvent::Warning(format!(
+                "{path} has lost changes that were never synced, because the disk is still full \
+                 (file {number} of {count})"
+            )));
+        }
+        self.settle_times();
+        self.input(SourceInput::Command { op, command });
+        true
     }
 }

@@ -19,7 +19,12 @@ use rustix::{
     mm::{MapFlags, ProtFlags},
 };
 
-use super::{Pair, ended, faults::SmallDisk, pattern, room::served_from};
+use super::{
+    Pair, ended,
+    faults::SmallDisk,
+    pattern,
+    room::{fill, served_from},
+};
 use crate::storage::volume::testkit::{Tree, assert_equal, until};
 
 const PAGE: usize = 4096;
@@ -137,10 +142,7 @@ fn what_a_mapping_writes_on_a_full_disk_is_kept_until_there_is_room() {
     need::root();
     let disk = SmallDisk::new(16 << 20);
     let pair = served_from(&disk);
-    let (path, filler) = (pair.source.path("mapped"), disk.mount.join("filler"));
-    fs::write(&filler, pattern(16 << 20, 0)).expect_err("the disk is full");
-    let filler = File::options().write(true).open(filler).expect("open");
-    filler.set_len(filler.metadata().expect("stat").len() - 100_000).expect("truncate");
+    let (path, filler) = (pair.source.path("mapped"), fill(&disk, 100_000));
     let mapped = Mapped::new(&path);
     let mut content = vec![0; Mapped::LEN];
     (0..PAGES).for_each(|page| content[page * PAGE] = page as u8 | 1);
@@ -159,10 +161,23 @@ fn what_a_mapping_writes_on_a_full_disk_is_kept_until_there_is_room() {
     filler.set_len(0).expect("truncate");
     content[200 * PAGE] = 0;
     until("room", || file.write_all_at(&[0], 200 * PAGE as u64).is_ok());
-    until("the repeated writes", || file.sync_all().is_ok());
+    file.sync_all().expect("it waits for the repeated writes");
     assert!(fs::read(pair.target.path("mapped")).expect("read") == content);
     drop(file);
     pair.assert_equal_at_the_end();
+}
+
+#[test]
+fn a_stop_writes_the_mapped_pages_that_a_full_disk_had_refused() {
+    need::root();
+    let disk = SmallDisk::new(16 << 20);
+    let mut pair = served_from(&disk);
+    let filler = fill(&disk, 100_000);
+    Mapped::new(&pair.source.path("mapped")).file.sync_all().expect_err("the disk is full");
+    filler.set_len(0).and_then(|()| filler.sync_all()).expect("truncate");
+    pair.source.ask_ok(VolumeRequest::Close { clean: true });
+    let content = fs::read(pair.target.path("mapped")).expect("read");
+    assert_eq!(content.iter().filter(|byte| **byte != 0).count(), PAGES);
 }
 
 #[test]

@@ -33,6 +33,14 @@ pub(super) fn served_from(disk: &SmallDisk) -> Pair {
     pair
 }
 
+/// Returns a file that takes all space but `free_bytes`.
+pub(super) fn fill(disk: &SmallDisk, free_bytes: u64) -> File {
+    let mut filler = File::create(disk.mount.join("filler")).expect("create");
+    while filler.write_all(&[1; 1024]).is_ok() {}
+    filler.set_len(filler.metadata().expect("stat").len() - free_bytes).expect("truncate");
+    filler
+}
+
 fn resync(pair: &mut Pair) {
     pair.target.crash();
     pair.standalone();
