@@ -85,6 +85,21 @@ impl ServedFiles {
         Ok(())
     }
 
+    /// Drops the part of a buffered `write` that was not written. The kernel has already copied it
+    /// into its cache. The reply cannot wait for this, because the writer may hold a page's lock.
+    pub(super) fn expire_refused_bytes(
+        &mut self,
+        operation: &Operation,
+        outcome: &Result<ActionOutcome, Errno>,
+    ) {
+        let written = if let Ok(ActionOutcome::Count(count, _)) = outcome { *count } else { 0 };
+        if let FileAction::Write { node, cached: false, direct: false, .. } = operation.action
+            && let Some(range) = operation.range.as_ref().filter(|it| it.start + written < it.end)
+        {
+            self.notices.send(Notice::Refused { stale: (node, range.start + written..range.end) });
+        }
+    }
+
     /// Makes the kernel drop cached data that may differ from the backing file after a failure.
     /// Returns `true` if the reply is taken care of too.
     pub(super) fn expire_after_failure(

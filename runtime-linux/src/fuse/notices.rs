@@ -14,6 +14,7 @@
 //! (`fuse_reverse_inval_inode`), `mm/filemap.c` (`generic_file_direct_write`).
 
 use std::{
+    collections::HashSet,
     ops::Range,
     sync::{
         Arc,
@@ -110,8 +111,16 @@ impl NoticeSender {
 fn send_notices(device: &FuseDevice, notices: &Receiver<Notice>) {
     while let Ok(first) = notices.recv() {
         let more = std::iter::from_fn(|| notices.recv_timeout(IDLE_LIMIT).ok());
-        send_burst(device, std::iter::once(first).chain(more));
+        let batches = std::iter::once(first).chain(more).flat_map(|it| with_waiting(it, notices));
+        send_burst(device, batches);
     }
+}
+
+/// Merges repetitions, so that a program that retries a write on a full disk builds no backlog.
+fn with_waiting(first: Notice, notices: &Receiver<Notice>) -> Vec<Notice> {
+    let (all, mut seen) = (std::iter::once(first).chain(notices.try_iter()), HashSet::new());
+    all.filter(|it| !matches!(it, Notice::Refused { stale } if !seen.insert(stale.clone())))
+        .collect()
 }
 
 fn send_burst(device: &FuseDevice, notices: impl Iterator<Item = Notice>) {

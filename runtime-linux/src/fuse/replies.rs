@@ -19,6 +19,7 @@ impl ServedFiles {
             Ok(ActionOutcome::Partly(error)) => Err(error),
             other => other,
         };
+        self.expire_refused_bytes(&operation, &outcome);
         self.out.clear();
         let mut new_entry = None;
         if let (Some(unique), Ok(ActionOutcome::Count(written, _))) = (operation.unique, &outcome)

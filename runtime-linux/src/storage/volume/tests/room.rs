@@ -111,6 +111,24 @@ fn a_log_holds_exactly_the_appends_that_a_full_disk_has_accepted() {
 }
 
 #[test]
+fn the_bytes_of_a_refused_write_do_not_stay_in_the_cache() {
+    need::root();
+    let disk = SmallDisk::new(16 << 20);
+    let pair = served_from(&disk);
+    let path = pair.source.path("sparse");
+    let file = File::create(&path).expect("create");
+    file.set_len(1 << 20).expect("truncate");
+    let (mut content, _filler) = (fs::read(&path).expect("read"), fill(&disk, 0));
+    let mut written = 0;
+    for offset in (0..900_000).step_by(50_000) {
+        written = file.write_at(&[7; 40_000], offset as u64).unwrap_or(0);
+        content[offset..offset + written].fill(7);
+    }
+    assert_eq!(written, 0, "the disk is full");
+    until("the stored content", || fs::read(&path).expect("read") == content);
+}
+
+#[test]
 fn a_write_by_root_keeps_the_set_id_bits_on_a_nearly_full_disk() {
     need::root();
     let disk = SmallDisk::new(16 << 20);
