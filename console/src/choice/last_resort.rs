@@ -77,7 +77,8 @@ async fn disabling(console: &Console, name: &str, force: bool) -> Result<ChosenD
         !safeguards.awaits_members || matches!(status.wait, Some(WaitReason::LeaseHeld(_)));
     ensure!(
         !(node.witness == Some(true) && is_useful),
-        "the witness has responded in the last 15 s: run `havre prim` without this option"
+        "the witness has responded in the last 15 s: if it has just failed, try again \
+         shortly; otherwise run `havre prim` without this option"
     );
     ensure!(
         force || status.wait != Some(WaitReason::InconsistentCopy),
