@@ -29,10 +29,13 @@ pub fn request(own: EthernetAddress, own_ip: Ipv4Addr, target: Ipv4Addr) -> [u8;
     frame(REQUEST, own, own_ip, [0; 6], target)
 }
 
-/// Returns whether an ARP frame replies to a request of `own`, which shows that both directions
-/// work.
-pub fn is_reply_to(frame: &[u8], own: EthernetAddress) -> bool {
-    frame.get(20..22) == Some(&REPLY.to_be_bytes()) && frame.get(32..38) == Some(&own)
+/// Returns the sender of an ARP frame that replies to a request of `own`. Such a frame shows that
+/// both directions work.
+pub fn replier_to(frame: &[u8], own: EthernetAddress) -> Option<(Ipv4Addr, EthernetAddress)> {
+    let (sender, rest) =
+        frame.get(20..)?.strip_prefix(&REPLY.to_be_bytes())?.split_first_chunk()?;
+    let (sender_ip, target) = rest.split_first_chunk::<4>()?;
+    target.starts_with(&own).then(|| ((*sender_ip).into(), *sender))
 }
 
 /// Builds two gratuitous ARP frames, which announce that `address` is at the Ethernet address

@@ -31,6 +31,9 @@ struct ProbedNetwork {
     last: Option<(Instant, bool)>,
     /// The position in the list of hosts at which the next probe begins.
     first: usize,
+    /// The Ethernet addresses of the hosts that are not members. A reply from another address does
+    /// not count, because a port in the wrong VLAN may lead to another machine with the same IP.
+    known: BTreeMap<IpAddr, [u8; 6]>,
 }
 
 /// The networks, by this node's address on each.
@@ -54,9 +57,16 @@ pub(super) fn probe(virtual_ips: &[IpAddr], members: &[IpAddr]) -> io::Result<Fi
         let mut networks = NETWORKS.lock().unwrap_or_else(PoisonError::into_inner);
         let network = networks.entry(own_ip).or_default();
         if network.last.is_none_or(|(at, _)| at.elapsed() >= SHARED_PERIOD) {
-            let known = interface::neighbours(&mut netlink)?.into_iter().map(|it| it.addr);
-            hosts.extend(known.filter(|it| is_other(it) && !members.contains(it)));
-            let replies = nic.running && network.ask(nic, own_ip, &hosts)?;
+            let listed = interface::neighbours(&mut netlink)?.into_iter();
+            let listed = listed.filter(|it| is_other(&it.addr) && !members.contains(&it.addr));
+            let listed = BTreeMap::from_iter(listed.map(|it| (it.addr, it.mac)));
+            network.learn(&listed);
+            hosts.extend(network.known.keys());
+            let replier = if nic.running { network.ask(nic, own_ip, &hosts)? } else { None };
+            if replier.is_some_and(|it| members.contains(&it)) {
+                network.known = listed;
+            }
+            let replies = replier.is_some();
             network.last = Some((Instant::now(), replies));
         }
         if network.last.is_some_and(|(_, replies)| !replies) {
@@ -68,9 +78,21 @@ pub(super) fn probe(virtual_ips: &[IpAddr], members: &[IpAddr]) -> io::Result<Fi
 }
 
 impl ProbedNetwork {
-    /// Asks the first host, and then a few others. After silence, the next probe asks the following
-    /// hosts.
-    fn ask(&mut self, nic: &Interface, own_ip: Ipv4Addr, hosts: &[IpAddr]) -> io::Result<bool> {
+    fn learn(&mut self, listed: &BTreeMap<IpAddr, [u8; 6]>) {
+        self.known.retain(|host, _| listed.contains_key(host));
+        for (host, mac) in listed {
+            self.known.entry(*host).or_insert(*mac);
+        }
+    }
+
+    /// Asks the first host, and then a few others, and returns one that replies. After silence, the
+    /// next probe asks the following hosts.
+    fn ask(
+        &mut self,
+        nic: &Interface,
+        own_ip: Ipv4Addr,
+        hosts: &[IpAddr],
+    ) -> io::Result<Option<IpAddr>> {
         let mac = nic.mac.ok_or(io::ErrorKind::Unsupported)?;
         let socket = PacketSocket::open(nic.index, ETHERTYPE_ARP)?;
         for (first, count) in [(0, 1), (self.first % hosts.len(), HOSTS_MAX.min(hosts.len()))] {
@@ -84,12 +106,14 @@ impl ProbedNetwork {
             while let Some(frame) = socket.receive(&mut buffer, end)?
                 && Instant::now() < end + SHARED_PERIOD
             {
-                if arp::is_reply_to(frame, mac) {
-                    return Ok(true);
+                if let Some((host, sender)) = arp::replier_to(frame, mac)
+                    && self.known.get(&host.into()).is_none_or(|known| *known == sender)
+                {
+                    return Ok(Some(host.into()));
                 }
             }
         }
         self.first = self.first.wrapping_add(HOSTS_MAX);
-        Ok(false)
+        Ok(None)
     }
 }
