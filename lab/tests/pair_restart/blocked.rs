@@ -38,7 +38,10 @@ fn restart_under_load(rounds: usize) {
         };
         ended.and_then(|()| cluster.start(primary)).expect("the daemon restarts");
         assert!(fixture.workload.wait_for(50, LIMIT), "the application hangs in round {round}");
-        primary = fixture.pair.wait_until_whole(LIMIT).expect("both serve");
+        let trace = fixture.pair.cluster.trace_file(primary);
+        primary = fixture.pair.wait_until_whole(LIMIT).unwrap_or_else(|error| {
+            panic!("{}round {round}: {error}", fs::read_to_string(trace).unwrap_or_default())
+        });
         pauses += usize::from(fixture.application(primary) == before);
     }
     assert!(fixture.pair.disk(1 - primary).join("mapped").exists(), "the load has not run");

@@ -21,6 +21,7 @@ use std::{
     fs::{self, File, TryLockError},
     io,
     path::{Path, PathBuf},
+    time::{Duration, Instant},
 };
 
 use thiserror::Error;
@@ -39,6 +40,9 @@ const RESERVE_BYTES: usize = 64 * 1024;
 /// The size of the spare file. On a full disk, a record is written into this file, which is then
 /// exchanged with the record's old file.
 const SPARE_BYTES: usize = 4096;
+/// How long a daemon waits for the lock. A process that a killed daemon was just starting holds the
+/// lock until it executes its program.
+const LOCK_LIMIT: Duration = Duration::from_secs(2);
 const HEADING: &str = "havre-record 1 ";
 
 /// The reason why a record or the state directory cannot be used.
@@ -95,11 +99,15 @@ impl StateLock {
         let file = open_private(&path).map_err(StoreError::io(&path))?;
         #[cfg(unix)]
         warn_if_accessible_to_others(state_dir);
-        match file.try_lock() {
-            Ok(()) => Ok(Self { _file: file }),
-            Err(TryLockError::WouldBlock) => Err(StoreError::InUse(state_dir.to_owned())),
-            Err(TryLockError::Error(source)) => Err(StoreError::Io { path, source }),
+        let begun = Instant::now();
+        while begun.elapsed() < LOCK_LIMIT {
+            match file.try_lock() {
+                Ok(()) => return Ok(Self { _file: file }),
+                Err(TryLockError::WouldBlock) => std::thread::sleep(Duration::from_millis(10)),
+                Err(TryLockError::Error(source)) => return Err(StoreError::Io { path, source }),
+            }
         }
+        Err(StoreError::InUse(state_dir.to_owned()))
     }
 
     /// Returns whether a daemon or a witness has locked the state directory.

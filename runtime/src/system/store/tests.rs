@@ -202,3 +202,14 @@ fn the_write_check_fails_until_a_record_can_be_written_again() {
     fs::remove_dir_all(dir.path().join("records")).expect("removes");
     records.prove(module).expect_err("no write has to fail first");
 }
+
+#[test]
+fn a_daemon_waits_for_a_lock_that_outlives_its_predecessor_for_a_moment() {
+    let dir = tempfile::tempdir().expect("tempdir");
+    let inherited = StateLock::take(dir.path()).expect("it is free");
+    std::thread::spawn(move || {
+        std::thread::sleep(std::time::Duration::from_millis(100));
+        drop(inherited);
+    });
+    StateLock::take(dir.path()).expect("it becomes free");
+}
