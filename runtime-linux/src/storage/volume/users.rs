@@ -15,7 +15,8 @@ use std::{
 use rustix::fs::{FileType, OFlags};
 
 use super::ways::{
-    AccessPath, FileSystemPlace, jailed_last, mount_behind, mounts, processes, sees_all_mounts,
+    AccessPath, FileSystemPlace, MountNamespace, jailed_last, mount_behind, processes,
+    sees_all_mounts,
 };
 
 /// The name used in messages for a process that is not visible in this PID namespace. Such a
@@ -147,15 +148,17 @@ fn scan_among(
     let mut known: BTreeMap<PathBuf, AccessPaths> = BTreeMap::new();
     let mut users = Vec::new();
     for process in processes {
-        let Ok(namespace) = fs::read_link(process.join("ns/mnt")) else { continue };
+        let Some(name) = MountNamespace::name_of(&process) else { continue };
         // One mount table stands for all processes of a namespace, so it must be complete. A
         // process that has just exited has no table, and one in a chroot sees only a part.
-        let Some(ways) = known.get(&namespace).cloned().or_else(|| ways(places, &process)) else {
+        let Some(ways) = known.get(&name).cloned().or_else(|| {
+            let namespace = MountNamespace::of(&process)?;
+            let ways = ways(places, &namespace);
+            known.extend(sees_all_mounts(&process).then(|| (namespace.name, ways.clone())));
+            Some(ways)
+        }) else {
             continue;
         };
-        if !known.contains_key(&namespace) && sees_all_mounts(&process) {
-            known.insert(namespace, ways.clone());
-        }
         if !ways.is_empty() && !own.has(&process) {
             users.extend(user(process, &ways));
         }
@@ -163,12 +166,11 @@ fn scan_among(
     users
 }
 
-/// Returns the writable access paths that a process has to `places`, or `None` if it has exited.
-fn ways(places: &[FileSystemPlace], process: &Path) -> Option<AccessPaths> {
-    let mounts = mounts(process).ok()?;
-    let found = places.iter().map(|place| place.ways(&mounts)).enumerate();
+/// Returns the writable access paths to `places`.
+fn ways(places: &[FileSystemPlace], namespace: &MountNamespace) -> AccessPaths {
+    let found = places.iter().map(|place| place.ways(&namespace.mounts)).enumerate();
     let found = found.flat_map(|(number, ways)| ways.into_iter().map(move |way| (number, way)));
-    Some(found.filter(|(_, way)| !way.read_only).collect())
+    found.filter(|(_, way)| !way.read_only).collect()
 }
 
 fn pid(process: &Path) -> Option<u32> {
@@ -375,6 +377,30 @@ mod tests {
             let processes = [first.path().to_owned(), inside.process()];
             assert_eq!(scan_among(processes.into_iter(), &places, &own).len(), 1, "{root}");
         }
+    }
+
+    #[test]
+    fn a_process_that_leaves_its_namespace_during_the_scan_hides_no_other_process() {
+        let [place, first] = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
+        let inside = Running::start(|command| command.current_dir(&place));
+        let namespace = fs::read_link(inside.process().join("ns/mnt")).expect("its namespace");
+        let [link, table] = ["ns/mnt", "mountinfo"].map(|name| first.path().join(name));
+        fs::create_dir(first.path().join("ns")).expect("mkdir");
+        symlink(namespace, &link)
+            .and_then(|()| symlink("/", first.path().join("root")))
+            .expect("ln");
+        // The pipe holds the scan between the namespace's name and its mount table.
+        rustix::fs::mkfifoat(rustix::fs::CWD, &table, 0o600.into()).expect("a pipe");
+        let leave = std::thread::spawn(move || {
+            let _pipe = File::create(&table)?;
+            fs::remove_file(&table).and_then(|()| fs::write(&table, ""))?;
+            fs::remove_file(&link).and_then(|()| symlink("mnt:[1]", &link))
+        });
+        let places = [FileSystemPlace::beneath(place.path()).expect("a place")];
+        let processes = [first.path().to_owned(), inside.process()].into_iter();
+        let found = scan_among(processes, &places, &OwnProcesses::with_descriptor_store(None));
+        leave.join().expect("the thread ends").expect("the namespace changes");
+        assert_eq!(found.len(), 1);
     }
 
     #[test]

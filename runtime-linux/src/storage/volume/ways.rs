@@ -22,6 +22,8 @@ use crate::fuse;
 
 /// The maximum number of stacked mounts that are examined at one path.
 const STACKED_MAX: usize = 64;
+/// How often the mount table is read of a process that keeps changing its namespace.
+const READS_MAX: usize = 4;
 
 /// One line of the kernel's mount table, `/proc/PID/mountinfo`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -225,6 +227,25 @@ pub(super) struct MountNamespace {
     pub(super) mounts: Vec<MountEntry>,
 }
 
+impl MountNamespace {
+    /// Reads the namespace of a process. Returns `None` if the process has exited.
+    pub(super) fn of(process: &Path) -> Option<Self> {
+        // A process that starts a container may change its namespace between any two reads.
+        (0..READS_MAX).find_map(|_| {
+            let (name, mounts) = (Self::name_of(process)?, mounts(process).ok()?);
+            (Self::name_of(process)? == name).then(|| Self {
+                name,
+                process: process.into(),
+                mounts,
+            })
+        })
+    }
+
+    pub(super) fn name_of(process: &Path) -> Option<PathBuf> {
+        fs::read_link(process.join("ns/mnt")).ok()
+    }
+}
+
 /// Returns the mount namespace of every visible process, starting with this process's namespace.
 ///
 /// If PID 1 is in a different namespace, returns only this process's namespace. In that case the
@@ -232,12 +253,10 @@ pub(super) struct MountNamespace {
 pub(super) fn namespaces() -> Vec<MountNamespace> {
     let mut known: Vec<MountNamespace> = Vec::new();
     let mut add = |process: PathBuf| {
-        let Ok(name) = fs::read_link(process.join("ns/mnt")) else { return };
-        if known.iter().all(|one| one.name != name)
-            && let Ok(mounts) = mounts(&process)
-        {
-            known.push(MountNamespace { name, process, mounts });
-        }
+        let is_new = |name: &PathBuf| known.iter().all(|one| one.name != *name);
+        let name = MountNamespace::name_of(&process).filter(is_new);
+        let read = name.and_then(|_| MountNamespace::of(&process)).filter(|it| is_new(&it.name));
+        known.extend(read);
     };
     add("/proc/self".into());
     if may_enter_other_namespaces() {
