@@ -98,6 +98,10 @@ impl CacheCollector {
         let mut caller = MountCaller::start(None);
         self.ending.collector.store(caller.pid(), Ordering::Release);
         caller.call(&MountCall::OpenMount(self.files.directory.clone()))?;
+        if !self.files.caches_writes {
+            let written = caller.call(&MountCall::ReopenUnleased(self.files.files.clone()));
+            return caller.call(&MountCall::Sync).and(written).map(drop);
+        }
         // Stop writes to the files that seem clean before checking them. After a failure, still
         // write back the remaining files.
         let all = &self.files.files;
@@ -125,9 +129,6 @@ impl CacheCollector {
         &self,
         files: impl Iterator<Item = &'a CachedFile>,
     ) -> Result<(), Errno> {
-        if !self.files.caches_writes {
-            return Ok(());
-        }
         let device = self.device.upgrade().ok_or(Errno::NODEV)?;
         let expire = |file: &CachedFile| match device.expire_attributes(file.number) {
             // The kernel has forgotten the file.

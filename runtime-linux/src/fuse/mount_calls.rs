@@ -49,6 +49,8 @@ pub(super) enum MountCall {
     /// Writes back files by opening and closing each. Without the write-back cache only mapped
     /// pages can be dirty, and only a close writes them back.
     Reopen(Vec<CachedFile>),
+    /// Like `Reopen`, but fails for a file instead of waiting for the end of its lease.
+    ReopenUnleased(Vec<CachedFile>),
     OpenFiles(Vec<CachedFile>),
     /// Waits for the writes that are in progress on the opened files, and writes these files back.
     CloseFiles,
@@ -88,6 +90,9 @@ impl CallExecutor {
             MountCall::Flush(files) => for_all(files, |file| self.flush(file))?,
             MountCall::Reopen(files) => {
                 for_all(files, |it| self.open(it, OFlags::RDONLY).map(drop))?
+            }
+            MountCall::ReopenUnleased(files) => {
+                for_all(files, |it| self.open(it, OFlags::RDONLY | OFlags::NONBLOCK).map(drop))?;
             }
             MountCall::OpenFiles(files) => for_all(files, |file| {
                 self.open(file, OFlags::RDONLY | OFlags::NONBLOCK).map(|it| self.opened.extend(it))
