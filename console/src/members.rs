@@ -1,10 +1,11 @@
 //! Changes the cluster's members while its applications run: nodes, networks, addresses, the
 //! witness, and the nodes of a module. [`havre_core::reconfiguration`] makes the decisions.
 //!
-//! This file has the API, which the command line uses too. `page` has the forms, and `adoption`
-//! installs the modules that a change has placed on this node.
+//! This file has the API, which the command line uses too. `page` has the forms, `moving` fills a
+//! new secondary, and `adoption` installs the modules that a change has placed on this node.
 
 mod adoption;
+mod moving;
 mod page;
 mod words;
 
@@ -33,9 +34,11 @@ use havre_runtime::{
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use tokio::time::timeout;
+use tokio::{sync::watch, time::timeout};
 
 pub(crate) use self::adoption::{adopt_modules, fetch_newer_settings};
+pub use self::moving::PendingMove;
+use self::moving::ShownMove;
 use crate::{
     context::{Console, ConsoleState},
     routes::{ApiOperation, RouteTable},
@@ -47,16 +50,21 @@ use crate::{
 pub const PATH: &str = "/api/v1/members";
 /// A node that replies within this time is still running, and cannot be replaced.
 const ALIVE_WITHIN: Duration = Duration::from_secs(2);
+/// A request is answered after this time if its move is still copying data.
+const COPY_WAIT: Duration = Duration::from_secs(5);
 
 pub(crate) struct MembersState {
     layouts: LayoutDesk,
     /// Why a module that belongs on this node could not be installed.
     adoption_problem: Mutex<Option<String>>,
+    pending_move: watch::Sender<Option<PendingMove>>,
+    move_failure: watch::Sender<Option<String>>,
 }
 
 impl MembersState {
-    pub(crate) const fn new(layouts: LayoutDesk) -> Self {
-        Self { layouts, adoption_problem: Mutex::new(None) }
+    pub(crate) fn new(layouts: LayoutDesk) -> Self {
+        let (adoption_problem, pending_move, move_failure) = Default::default();
+        Self { layouts, adoption_problem, pending_move, move_failure }
     }
 }
 
@@ -72,6 +80,12 @@ pub struct ClusterMembers {
     pub placements: BTreeMap<String, Vec<String>>,
     /// What the change in progress is waiting for on this node.
     pub waiting_for: Option<String>,
+    /// The move that was requested on this node, while its data are being copied.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pending_move: Option<PendingMove>,
+    /// Why that move was given up.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub move_failure: Option<String>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
@@ -106,22 +120,29 @@ pub(crate) fn routes(table: &mut RouteTable) {
     let list = ApiOperation::get(PATH, "The cluster's members, and the progress of a change.");
     let handler = get(async |State(console): ConsoleState| Json(members(&console)));
     table.api(list.open_to(AccountRole::Monitor).answers::<ClusterMembers>(), handler);
-    let change =
-        ApiOperation::post(PATH, "Changes the members. Replies once the change is committed.");
+    let change = ApiOperation::post(
+        PATH,
+        "Changes the members. Replies once the change is committed or a move is pending.",
+    );
     let change = change.open_to(AccountRole::Admin).takes::<MembersChange>();
     table.api(change.answers::<ClusterMembers>(), post(change_by_api));
     adoption::routes(table);
+    moving::routes(table);
     page::routes(table);
 }
 
 fn members(console: &Console) -> ClusterMembers {
     let state = console.state::<MembersState>();
+    let pending_move = state.pending_move.borrow().clone();
     let progress = state.layouts.progress();
     let cluster = &progress.record.newest().0;
     let listed = |member: NodeId, addresses| ListedMember {
         name: cluster.name_of(member).to_owned(),
         addresses,
         stage: match progress.stages.get(&member) {
+            _ if pending_move.as_ref().is_some_and(|it| it.node == cluster.name_of(member)) => {
+                LayoutStage::Unknown
+            }
             Some(stage) if cluster.history.founding.is_some() => *stage,
             _ => LayoutStage::Applied,
         },
@@ -153,7 +174,14 @@ fn members(console: &Console) -> ClusterMembers {
         witness: (cluster.witness.as_ref())
             .map(|witness| listed(NodeId::WITNESS, [(String::new(), witness.addr.clone())].into())),
         placements: placements.map(|(module, nodes)| (module.clone(), names(nodes))).collect(),
-        waiting_for: progress.waiting_for.or(problem).or(missing),
+        waiting_for: pending_move
+            .as_ref()
+            .map(ToString::to_string)
+            .or(progress.waiting_for)
+            .or(problem)
+            .or(missing),
+        pending_move,
+        move_failure: state.move_failure.borrow().clone(),
     }
 }
 
@@ -181,21 +209,43 @@ async fn change(
     l: Language,
     request: MembersChange,
 ) -> anyhow::Result<()> {
+    moving::make_way(console, &request.edit)
+        .await
+        .map_err(|why| anyhow::Error::msg(words::unchanged(l, why)))?;
+    let mut pending = console.state::<MembersState>().pending_move.subscribe();
+    console.state::<MembersState>().move_failure.send_replace(None);
     let console = Arc::clone(console);
     // A task of its own finishes the change even if the client hangs up.
     let task = tokio::spawn(async move {
         let mut what = format!("change members {}", serde_json::to_string(&request.edit)?);
         what.extend(request.also_remove.iter().map(|node| format!(", and remove {node:?}")));
-        let outcome = commit(&console, l, request).await;
+        let mut shown = None;
+        let outcome = commit(&console, l, request, &mut shown).await;
+        if let (Err(error), Some(_)) = (&outcome, &shown) {
+            console.state::<MembersState>().move_failure.send_replace(Some(error.to_string()));
+        }
         let text =
             outcome.as_ref().map_or_else(|error| format!("refused: {error}"), |()| "done".into());
         console.note(&caller, &what, &text);
         outcome
     });
-    task.await?
+    let is_copying = async {
+        drop(pending.wait_for(Option::is_some).await);
+        tokio::time::sleep(COPY_WAIT).await;
+    };
+    tokio::select! {
+        biased;
+        outcome = task => outcome?,
+        () = is_copying => Ok(()),
+    }
 }
 
-async fn commit(console: &Console, l: Language, request: MembersChange) -> anyhow::Result<()> {
+async fn commit<'a>(
+    console: &'a Console,
+    l: Language,
+    request: MembersChange,
+    shown: &mut Option<ShownMove<'a>>,
+) -> anyhow::Result<()> {
     let unchanged = |why: &dyn std::fmt::Display| anyhow::Error::msg(words::unchanged(l, why));
     let layouts = &console.state::<MembersState>().layouts;
     if let LayoutEdit::ReplaceNode { node, .. } = &request.edit
@@ -213,6 +263,8 @@ async fn commit(console: &Console, l: Language, request: MembersChange) -> anyho
     if let LayoutEdit::Place { module, nodes } = &request.edit {
         let tried = adoption::try_on_new_nodes(console, l, module, nodes).await;
         tried.map_err(|error| unchanged(&format!("{error:#}")))?;
+        let copied = moving::precopy(console, module, nodes, shown).await;
+        copied.map_err(|error| unchanged(&format!("{error:#}")))?;
     }
     let bundle = console.membership.invite(&mut layout, now_ms())?;
     let port = console.ports.console.unwrap_or(CONSOLE_PORT_DEFAULT);

@@ -30,8 +30,10 @@ use crate::{
 
 mod command;
 mod layout;
+mod precopy;
 mod script;
 
+pub use self::precopy::{PrecopyProgress, PrecopyRequest};
 pub use command::{ModuleCommand, RestartLimitCommand};
 pub use layout::{LayoutSwitch, ModuleSetup, NodeRestraint};
 pub use script::{ScriptAction, ScriptCall, ScriptEnd, ScriptName};
@@ -473,6 +475,8 @@ pub enum VolumeRequest {
     /// On a source that has lost its target: report [`VolumeEvent::BarrierHeld`] as soon as the
     /// application writes or syncs, or at once if the target may lack a change.
     ReportActivity,
+    /// A step of the copy that precedes a move. It runs immediately, like `Fence`.
+    Precopy(PrecopyRequest),
 }
 
 /// One test of the storage. A disk is tested with a small write and a sync. The data path is tested
@@ -582,4 +586,5 @@ pub enum Outcome {
     Source(SourceActivity),
     /// The probed disk works, but the file system of this path has no free space.
     Full(String),
+    Precopy(PrecopyProgress),
 }

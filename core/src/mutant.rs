@@ -177,6 +177,10 @@ mutants! {
     FileCapabilityStays,
     /// The secondary closes a deleted file only with the next change.
     FileClosedWithNextChange,
+    /// A region is cleared before the pre-copy has passed it to the next secondary.
+    PrecopyHoldsNothing,
+    /// A region counts as pre-copied although it has changed since its pass began.
+    PrecopyMissesChanges,
     /// Without a witness, a secondary takes over from a primary that has not recorded the resync.
     TakesOverUnrecorded,
     /// A secondary reconnects because of a heartbeat that predates the primary's record.

@@ -8,6 +8,7 @@
 //! ```
 
 mod meter;
+mod precopy;
 mod roles;
 mod source;
 mod target;
@@ -17,6 +18,7 @@ use havre_core::{
     ids::OpId,
 };
 pub use meter::{SourceMeter, TrafficCounters, TrafficTotals};
+pub use precopy::{PassLink, PrecopyPass, PrecopySender};
 pub use roles::{DataPathDriver, DataPathRole, DataPathRoles};
 pub use source::{SourceDriver, SourceDriverState, SourceLink};
 pub use target::{TargetDriver, TargetDriverState, TargetLink};

@@ -35,6 +35,9 @@ pub enum ReplicationError {
     /// what to do.
     #[error("{advice}")]
     Connection { advice: String, kind: io::ErrorKind },
+    /// A pass of a pre-copy has lost its target, for this reason.
+    #[error("{0}")]
+    Interrupted(String),
     #[error("<notreplicated regexpath=\"{expression}\">: {error}")]
     Exclusion { expression: String, error: PatternError },
 }

@@ -17,6 +17,7 @@ pub mod links;
 mod new_names;
 pub mod operation;
 pub mod outcome;
+pub mod precopy;
 pub mod quarantine;
 pub mod removal;
 pub mod resync;

@@ -10,6 +10,7 @@ pub mod link;
 pub mod listener;
 pub mod pace;
 pub mod path;
+pub mod precopy;
 pub mod quarantine;
 pub mod room;
 pub mod stream;

@@ -19,4 +19,8 @@ pub mod search;
 pub mod tree;
 pub mod workload;
 
-pub use pair::{FileFault, FileRunOptions, FileRunTally, run};
+pub use pair::{
+    FileFault, FileRunOptions, FileRunTally,
+    moving::{MoveTally, run_with_move},
+    run,
+};

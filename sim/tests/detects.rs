@@ -103,8 +103,9 @@ pub(crate) fn recipe(mutant: Mutant) -> PlanRecipe {
 fn by_seed() -> impl Iterator<Item = &'static Mutant> {
     // The bugs in directory replication are tested in `files.rs`, those in membership changes
     // in `layouts.rs`, and those in restores in `restores.rs`.
-    let is_elsewhere =
-        |name: &str| ["File", "Frozen", "Layout", "Restore"].iter().any(|it| name.starts_with(it));
+    let is_elsewhere = |name: &str| {
+        ["File", "Frozen", "Layout", "Precopy", "Restore"].iter().any(|it| name.starts_with(it))
+    };
     Mutant::ALL.iter().filter(move |mutant| !by_scenario(mutant) && !is_elsewhere(mutant.name()))
 }
 

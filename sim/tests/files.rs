@@ -7,7 +7,7 @@ use havre_core::mutant::{self, Mutant};
 use havre_sim::{
     command::directories::run_script,
     files::{
-        FileFault, FileRunOptions, FileRunTally, run,
+        FileFault, FileRunOptions, FileRunTally, run, run_with_move,
         script::{FileScript, FileStep, PairAction},
         search::{FileSearch, FileSearchTally, drawn},
     },
@@ -107,6 +107,30 @@ fn each_planted_bug_of_the_frozen_copy_is_found_by_a_seed() {
         assert!(with_backups(seed).is_ok(), "seed {seed} fails without a planted bug");
         println!("{}: seed {seed}: {fault}", planted.name());
     }
+}
+
+fn check_moves(seeds: u64) {
+    let moves = (1..=seeds).map(|seed| {
+        run_with_move(&drawn(seed), seed).unwrap_or_else(|fault| panic!("seed {seed}: {fault}"))
+    });
+    assert!(moves.filter(|it| it.is_short && it.passes > 1).count() as u64 > seeds / 2);
+}
+
+#[test]
+fn a_pre_copied_secondary_becomes_equal_without_a_full_resync() {
+    check_moves(60);
+    for planted in Mutant::ALL.iter().filter(|mutant| mutant.name().starts_with("Precopy")) {
+        mutant::select(Some(*planted));
+        let is_found = (1..=60).any(|seed| run_with_move(&drawn(seed), seed).is_err());
+        mutant::select(None);
+        assert!(is_found, "{} is not found", planted.name());
+    }
+}
+
+#[test]
+#[ignore = "soak: takes minutes"]
+fn thousands_of_moves_end_in_equal_copies() {
+    check_moves(5_000);
 }
 
 #[test]

@@ -10,13 +10,14 @@ use std::{
 
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, Subcommand};
-use havre_console::members::{ClusterMembers, MembersChange, PATH};
+use havre_console::members::{ClusterMembers, MembersChange, PATH, PendingMove};
 use havre_core::{config::layout::LayoutEdit, wire::reconfiguration::LayoutStage};
 use havre_runtime::{
     api::client::AdminClient,
     network::cluster::bundle::WITNESS_NAME,
     terminal::{print, say},
 };
+use tokio::time::Instant;
 
 /// How long a command waits for every member to apply its change.
 const COMPLETION_LIMIT: Duration = Duration::from_secs(60);
@@ -159,14 +160,43 @@ async fn execute(client: &AdminClient, command: MembersCommand) -> Result<ExitCo
         MembersCommand::Place { module, nodes } => LayoutEdit::Place { module, nodes },
     };
     let code = edit.invites_a_machine().then(read_code).transpose()?;
-    let committed: ClusterMembers =
-        client.post(PATH, &MembersChange { edit, code, also_remove }).await?;
+    let change = MembersChange { edit, code, also_remove };
+    let committed = follow_move(client, client.post(PATH, &change).await?).await?;
     say(format!(
         "membership change {} is committed; the members are applying it",
         committed.revision
     ))?;
     advise(&before, &committed)?;
     wait(client, committed).await
+}
+
+/// Shows the progress of a pending move, until that move is committed.
+async fn follow_move(client: &AdminClient, mut members: ClusterMembers) -> Result<ClusterMembers> {
+    let Some(PendingMove { module, node, .. }) = members.pending_move.clone() else {
+        return Ok(members);
+    };
+    say("the present secondary stays in sync; the move continues if you interrupt this command")?;
+    let (mut show_at, mut heard_at) = (Instant::now(), Instant::now());
+    while let Some(pending) = members.pending_move.as_ref().filter(|it| it.node == node) {
+        if Instant::now() >= show_at {
+            say(pending.to_string())?;
+            show_at = Instant::now() + SILENCE_MAX;
+        }
+        tokio::time::sleep(POLL_PERIOD).await;
+        // The API restarts when this node applies the change.
+        match client.get(PATH).await {
+            Ok(newer) => (members, heard_at) = (newer, Instant::now()),
+            Err(error) if heard_at.elapsed() > COMPLETION_LIMIT => return Err(error.into()),
+            Err(_) => {}
+        }
+    }
+    if members.placements.get(&module).is_some_and(|nodes| nodes.contains(&node)) {
+        return Ok(members);
+    }
+    bail!(members.move_failure.unwrap_or_else(|| format!(
+        "{module} was not moved, because another change or a restart of the daemon has ended the \
+         copy: place it again"
+    )))
 }
 
 /// Prints what a change leaves to the administrator.
@@ -215,7 +245,7 @@ fn read_code() -> Result<String> {
 }
 
 async fn wait(client: &AdminClient, mut members: ClusterMembers) -> Result<ExitCode> {
-    let begun = tokio::time::Instant::now();
+    let begun = Instant::now();
     let is_pending = |it: &ClusterMembers| !it.is_complete() || it.waiting_for.is_some();
     let mut has_explained = false;
     while is_pending(&members) && begun.elapsed() < COMPLETION_LIMIT {
@@ -254,5 +284,6 @@ fn show(members: &ClusterMembers) -> Result<()> {
     for (module, nodes) in &members.placements {
         say(format!("module {module} is placed on {}", nodes.join(", ")))?;
     }
+    members.move_failure.iter().try_for_each(|reason| say(format!("last move: {reason}")))?;
     members.waiting_for.iter().try_for_each(|reason| say(format!("not complete: {reason}")))
 }

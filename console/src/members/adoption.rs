@@ -14,6 +14,7 @@ use std::{
 use anyhow::{Context as _, Result, anyhow, ensure};
 use axum::{
     Json,
+    body::Bytes,
     extract::{Path, State},
     http::{Method, StatusCode},
     routing::get,
@@ -87,7 +88,7 @@ pub(super) fn routes(table: &mut RouteTable) {
     table.api(package.answers_media(ZIP), get(package_of));
 }
 
-fn conflict(error: impl std::fmt::Display) -> RefusedRequest {
+pub(super) fn conflict(error: impl std::fmt::Display) -> RefusedRequest {
     RefusedRequest::new(StatusCode::CONFLICT, error.to_string())
 }
 
@@ -163,12 +164,16 @@ pub(super) async fn try_on_new_nodes(
             client.post::<()>(REPAIR, &repair).await.with_context(|| node.clone())?;
         }
     }
-    let zip = source.send(Method::GET, &format!("{LIST}/{module}"), Default::default()).await?;
+    let zip = fetch_package(&source, module).await?;
     let application = ApplicationRun::Shipped;
     let trial = Preflight { language, module, id, zip: &zip, runs_confcheck: true, application };
     let obstacles: Vec<_> = trial.run(&new).await.obstacles().map(|it| it.sentence()).collect();
     ensure!(obstacles.is_empty(), obstacles.join("; "));
     Ok(())
+}
+
+pub(super) async fn fetch_package(source: &AdminClient, module: &str) -> Result<Bytes> {
+    Ok(source.send(Method::GET, &format!("{LIST}/{module}"), Bytes::new()).await?)
 }
 
 /// Asks a node for its modules. Retries, because a node's API restarts after a membership change.
@@ -247,7 +252,7 @@ async fn adopt_from(
 
 async fn adopt(console: &Arc<Console>, source: &AdminClient, module: OfferedModule) -> Result<()> {
     let OfferedModule { name, id, folders, is_started, boot, .. } = module;
-    let package = source.send(Method::GET, &format!("{LIST}/{name}"), Default::default()).await?;
+    let package = fetch_package(source, &name).await?;
     let create =
         |folder: &PathBuf| fs::create_dir_all(folder).context(folder.display().to_string());
     on_a_thread(move || folders.iter().try_for_each(create)).await?;

@@ -95,6 +95,7 @@ fn list(visit: &Visit, all: &ClusterMembers) -> Markup {
             @for node in &all.nodes { (row(&node.name, node)) }
             @if let Some(witness) = &all.witness { (row(&words::witness(l), witness)) }
         }
+        @if let Some(failure) = &all.move_failure { (note(Tone::Warn, failure)) }
         @if let Some(reason) = &all.waiting_for {
             (note(Tone::Warn, html! { (words::in_progress(l)) " " span lang="en" { (reason) } }))
         }

@@ -16,7 +16,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::Seq;
+use crate::{
+    ids::Seq,
+    mutant::{Mutant, active},
+};
 
 /// The id of a dirty region. A region is a part of the copy that is marked as dirty, compared and
 /// copied as one unit.
@@ -87,6 +90,15 @@ struct RegionState {
     /// The two copies of this region are equal once the target has made the stream durable up to
     /// this position. `None` if the copies may differ regardless of what the target acknowledges.
     settled: Option<Seq>,
+    precopy: RegionPrecopy,
+}
+
+/// How far the latest content of a region is on its way to the target of a pre-copy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum RegionPrecopy {
+    Due,
+    InPass,
+    Durable,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -95,6 +107,8 @@ pub struct Intent {
     next: Vec<DirtyRegionId>,
     writing: Option<(BatchId, Vec<DirtyRegionId>)>,
     last_batch: BatchId,
+    /// Whether a region must also reach the target of a pre-copy before it is cleared.
+    awaits_precopy: bool,
 }
 
 impl Intent {
@@ -106,7 +120,8 @@ impl Intent {
     /// the page cache. If the peer cleared that region in its own log, a power cut could erase the
     /// last record of it.
     pub fn recovered(dirty_regions: impl IntoIterator<Item = DirtyRegionId>) -> Self {
-        let known = RegionState { pending: None, changes: 0, settled: None };
+        let known =
+            RegionState { pending: None, changes: 0, settled: None, precopy: RegionPrecopy::Due };
         Self {
             dirty_regions: dirty_regions
                 .into_iter()
@@ -142,6 +157,9 @@ impl Intent {
     pub fn touch(&mut self, dirty_region: DirtyRegionId, settled: Option<Seq>) -> Option<BatchId> {
         if let Some(known) = self.dirty_regions.get_mut(&dirty_region) {
             known.changes += 1;
+            if !active(Mutant::PrecopyMissesChanges) {
+                known.precopy = RegionPrecopy::Due;
+            }
             return known.pending;
         }
         let batch = self.insert(dirty_region, settled);
@@ -153,7 +171,7 @@ impl Intent {
     /// Returns the batch to wait for, or `None` if the region is already durable in the log.
     pub fn add(&mut self, dirty_region: DirtyRegionId) -> Option<BatchId> {
         if let Some(known) = self.dirty_regions.get_mut(&dirty_region) {
-            known.settled = None;
+            (known.settled, known.precopy) = (None, RegionPrecopy::Due);
             return known.pending;
         }
         self.insert(dirty_region, None)
@@ -166,8 +184,10 @@ impl Intent {
             self.add(DirtyRegionId::EVERYTHING);
         }
         let batch = self.following();
-        self.dirty_regions
-            .insert(dirty_region, RegionState { pending: Some(batch), changes: 0, settled });
+        self.dirty_regions.insert(
+            dirty_region,
+            RegionState { pending: Some(batch), changes: 0, settled, precopy: RegionPrecopy::Due },
+        );
         self.next.push(dirty_region);
         Some(batch)
     }
@@ -263,7 +283,7 @@ impl Intent {
             .dirty_regions
             .iter()
             .filter(|(_, dirty_region)| dirty_region.pending.is_none() && dirty_region.changes == 0)
-            .filter(|(_, dirty_region)| dirty_region.settled.is_some_and(|seq| seq <= upto))
+            .filter(|(_, dirty_region)| self.is_equal_at(dirty_region, upto))
             .map(|(id, _)| *id)
             .filter(|id| !kept.contains(id))
             .collect();
@@ -276,9 +296,38 @@ impl Intent {
     /// Returns whether any region has a stream position of at most `upto`. Regions with changes in
     /// progress count too, so [`Intent::clear`] may still find nothing to clear.
     pub fn clearable(&self, upto: Seq) -> bool {
-        self.dirty_regions
-            .values()
-            .any(|dirty_region| dirty_region.settled.is_some_and(|seq| seq <= upto))
+        self.dirty_regions.values().any(|dirty_region| self.is_equal_at(dirty_region, upto))
+    }
+
+    fn is_equal_at(&self, region: &RegionState, upto: Seq) -> bool {
+        region.settled.is_some_and(|seq| seq <= upto)
+            && (!self.awaits_precopy || region.precopy == RegionPrecopy::Durable)
+    }
+
+    /// Begins (`true`) or ends (`false`) a pre-copy.
+    pub fn await_precopy(&mut self, awaits: bool) {
+        self.awaits_precopy = awaits && !active(Mutant::PrecopyHoldsNothing);
+        self.dirty_regions.values_mut().for_each(|it| it.precopy = RegionPrecopy::Due);
+    }
+
+    /// Returns the regions for the next pass of a pre-copy. A region with a change in progress is
+    /// left for a later pass.
+    pub fn begin_precopy_pass(&mut self) -> Vec<DirtyRegionId> {
+        let mut listed = Vec::new();
+        for (id, region) in &mut self.dirty_regions {
+            if region.precopy == RegionPrecopy::Due && region.changes == 0 {
+                region.precopy = RegionPrecopy::InPass;
+                listed.push(*id);
+            }
+        }
+        listed
+    }
+
+    /// Records that the pass is durable on the target of the pre-copy.
+    pub fn end_precopy_pass(&mut self) {
+        let all = self.dirty_regions.values_mut();
+        let copied = all.filter(|it| it.precopy == RegionPrecopy::InPass);
+        copied.for_each(|it| it.precopy = RegionPrecopy::Durable);
     }
 
     /// Returns the number of changes in progress in `dirty_region`.

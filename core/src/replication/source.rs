@@ -49,6 +49,7 @@ mod checkpoint;
 mod closing;
 mod foreground;
 mod peer;
+mod precopy;
 mod resync;
 #[cfg(test)]
 mod tests;
@@ -56,6 +57,8 @@ mod vocabulary;
 
 use checkpoint::Checkpoint;
 use closing::{Closing, ClosingStep};
+use precopy::Precopy;
+pub use precopy::{PRECOPY_LEASE, PassReport, PrecopyStep};
 use resync::Resync;
 pub use vocabulary::*;
 
@@ -157,6 +160,7 @@ pub struct ReplicationSource {
     sync_shipped: Seq,
     checkpoint: Checkpoint,
     admission: Option<Admission>,
+    precopy: Option<Precopy>,
     /// If set, the reason why no target is admitted at present.
     barred: Option<String>,
     /// Whether [`SourceInput::Part`] has allowed changes to continue without the lost target.
@@ -202,6 +206,7 @@ impl ReplicationSource {
             awaiting_durable: VecDeque::new(),
             sync_shipped: Seq(0),
             admission: None,
+            precopy: None,
             barred: None,
             parted: false,
             reports_activity: false,
@@ -391,6 +396,7 @@ impl ReplicationSource {
         if self.health != SourceHealth::Poisoned {
             self.health = health;
         }
+        self.end_precopy();
         self.drop_stream(out);
         self.fail_waiting(out);
     }
@@ -463,6 +469,7 @@ impl Machine for ReplicationSource {
             return;
         }
         self.check_peer(now, out);
+        self.end_precopy_if_abandoned(now);
         self.checkpoint_due(now, out);
         self.resync_due(now, out);
         self.advance(now, out);

@@ -11,7 +11,7 @@
 use std::collections::VecDeque;
 
 use havre_core::{
-    effect::{Outcome, VolumeEvent, VolumeRequest},
+    effect::{Outcome, PrecopyRequest, VolumeEvent, VolumeRequest},
     ids::OpId,
     replication::{
         source::SourceCommand,
@@ -46,11 +46,19 @@ pub struct DataPathRoles<S, T, A> {
     running: Option<RunningCommand<A>>,
     waiting: VecDeque<(VolumeRequest, A)>,
     last_op: u64,
+    /// Whether the local data come from a pre-copy, and have not been resynchronised since.
+    is_precopied: bool,
 }
 
 impl<S, T, A> Default for DataPathRoles<S, T, A> {
     fn default() -> Self {
-        Self { role: DataPathRole::Idle, running: None, waiting: VecDeque::new(), last_op: 0 }
+        Self {
+            role: DataPathRole::Idle,
+            running: None,
+            waiting: VecDeque::new(),
+            last_op: 0,
+            is_precopied: false,
+        }
     }
 }
 
@@ -58,6 +66,35 @@ impl<S: SourceDriver, T: TargetDriver, A> DataPathRoles<S, T, A> {
     const fn next_op(&mut self) -> OpId {
         self.last_op += 1;
         OpId(self.last_op)
+    }
+
+    fn precopy(&mut self, request: PrecopyRequest) -> Outcome {
+        match (request, &mut self.role) {
+            (PrecopyRequest::Continue { node, certificate_name }, DataPathRole::Source(source)) => {
+                return source.continue_precopy(node, &certificate_name);
+            }
+            (PrecopyRequest::Continue { .. }, _) => {
+                return Outcome::Failed("the node is no longer the primary".into());
+            }
+            (PrecopyRequest::Cancel, DataPathRole::Source(source)) => source.cancel_precopy(),
+            (PrecopyRequest::Cancel, _) => {}
+            (PrecopyRequest::Trust, _) => self.is_precopied = true,
+        }
+        Outcome::Done
+    }
+
+    /// The module knows nothing of a pre-copy, so it treats the local data as a stranger's files.
+    fn spare_precopied(&mut self, request: &mut VolumeRequest) {
+        match (request, &self.role) {
+            (VolumeRequest::Follow { quarantine_as, full, .. }, _) if self.is_precopied => {
+                (*quarantine_as, *full) = (None, false);
+            }
+            (VolumeRequest::Serve { .. }, _)
+            | (VolumeRequest::Close { .. }, DataPathRole::Target(_)) => {
+                self.is_precopied = false;
+            }
+            _ => {}
+        }
     }
 
     /// Passes a command to the role's state machine. Returns `false` if the command does not apply
@@ -69,7 +106,7 @@ impl<S: SourceDriver, T: TargetDriver, A> DataPathRoles<S, T, A> {
             (&Serve { generation, held }, Source(source)) => {
                 source.command(op, SourceCommand::Serve { generation, held });
             }
-            (&Admit { full, .. }, Source(it)) => it.command(op, SourceCommand::Admit { full }),
+            (&Admit { peer, full }, Source(it)) => it.admit_peer(op, peer, full),
             (&Standalone { generation }, Source(it)) => {
                 it.command(op, SourceCommand::Standalone(generation))
             }
@@ -106,6 +143,7 @@ pub trait DataPathDriver {
         let roles = self.roles();
         let op = roles.next_op();
         let outcome = match (request, &mut roles.role) {
+            (VolumeRequest::Precopy(request), _) => roles.precopy(request),
             (VolumeRequest::Fence, DataPathRole::Source(source)) => {
                 source.command(op, SourceCommand::Fence);
                 Outcome::Done
@@ -152,10 +190,12 @@ pub trait DataPathDriver {
     #[doc(hidden)]
     fn begin_command(&mut self) -> bool {
         let roles = self.roles();
-        let Some((request, asker)) = roles.waiting.pop_front_if(|_| roles.running.is_none()) else {
+        let Some((mut request, asker)) = roles.waiting.pop_front_if(|_| roles.running.is_none())
+        else {
             return false;
         };
         let op = roles.next_op();
+        roles.spare_precopied(&mut request);
         let (is_passed_on, is_idle) =
             (roles.pass_on(op, &request), matches!(roles.role, DataPathRole::Idle));
         let outcome = Outcome::Done;
@@ -195,6 +235,7 @@ pub trait DataPathDriver {
             Some((running.request.clone(), *outcome == Outcome::Done))
         });
         reports.finished.clear();
+        roles.is_precopied &= !events.iter().any(|it| matches!(it, VolumeEvent::CaughtUp { .. }));
         events.into_iter().for_each(|event| self.report(event));
         let changed = match ended {
             None => None,

@@ -3,7 +3,7 @@
 
 use havre_core::{
     effect::{Outcome, VolumeEvent},
-    ids::{OpId, Seq},
+    ids::{NodeId, OpId, Seq},
     machine::{Machine as _, Out},
     mutant::{self, Mutant},
     replication::{
@@ -18,7 +18,7 @@ use havre_core::{
     time::Instant,
 };
 
-use super::{RoleReports, SourceMeter};
+use super::{PrecopySender, RoleReports, SourceMeter, precopy};
 use crate::ReplicationError;
 
 /// The connection to the target, with a buffer of the elements that the target has not yet
@@ -40,6 +40,10 @@ pub trait SourceLink {
     fn release(&mut self, received: Seq);
     /// Closes the connection, if there is one, after the queued messages have been sent.
     fn disconnect(&mut self);
+    /// Returns the way to a third node, if there is one.
+    fn precopy(&mut self) -> Option<&mut dyn PrecopySender> {
+        None
+    }
 }
 
 #[derive(Debug, Clone)]
@@ -105,6 +109,29 @@ pub trait SourceDriver {
             "the other node asked for the sizes of the replicated directories, but this volume \
              has no directories",
         ))
+    }
+
+    /// Forgets what the store knows about the target's copy, apart from the dirty regions.
+    fn forget_target(&mut self) {}
+
+    /// Lets `peer` connect. A pre-copy to that node makes a full resync unnecessary.
+    fn admit_peer(&mut self, op: OpId, peer: NodeId, full: bool) {
+        let is_precopied = self.state().machine.adopt_precopy(peer);
+        if is_precopied {
+            self.forget_target();
+        }
+        self.command(op, SourceCommand::Admit { full: full && !is_precopied });
+    }
+
+    fn continue_precopy(&mut self, node: NodeId, certificate_name: &str) -> Outcome {
+        precopy::advance(self, node, certificate_name)
+    }
+
+    fn cancel_precopy(&mut self) {
+        self.state().machine.end_precopy();
+        if let Some(sender) = self.link().precopy() {
+            sender.cancel_pass();
+        }
     }
 
     /// Handles a command from the control loop. A store can override this method to prepare for a

@@ -8,7 +8,10 @@
 
 use std::{collections::VecDeque, io, sync::Arc};
 
-use havre_core::replication::record::{Location, RenameMode};
+use havre_core::replication::{
+    item::DirtyItem,
+    record::{Location, RenameMode},
+};
 
 use super::{exclusions::ExcludedEntries, geometry::FileGeometry};
 use crate::fs::{FileHandle, Handle, ITSELF, InodeKind, InodeStatus, OpenFor, found};
@@ -75,6 +78,13 @@ impl ReplicatedDirectories {
     /// Returns the location of each replicated directory.
     pub fn tops(&self) -> impl DoubleEndedIterator<Item = Location> {
         (0..=u8::MAX).zip(&self.roots).map(|(root, _)| Location::new(root, *b""))
+    }
+
+    /// Returns the items that cover each directory with everything in it.
+    pub fn whole_copy(&self) -> impl Iterator<Item = DirtyItem> {
+        self.tops().flat_map(|directory| {
+            [DirtyItem::Attributes { at: directory.clone() }, DirtyItem::Tree { directory }]
+        })
     }
 
     /// Returns the replicated directory with the number `root`. Fails with `NotFound` if this node

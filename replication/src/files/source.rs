@@ -169,6 +169,12 @@ impl FileSource {
         self.refresh.changes.note_everything();
     }
 
+    /// Drops the details and hints of the dirty regions, which describe the previous target's copy.
+    pub fn forget_target(&mut self, machine: &ReplicationSource) {
+        machine.intent().dirty_regions().for_each(|it| self.history.doubt(it));
+        self.dirty.void_hints();
+    }
+
     /// Forgets a file that the application has closed for the last time.
     pub fn closed(&mut self, id: FileId) {
         self.selection.closed(id);
@@ -209,9 +215,7 @@ impl FileSource {
     /// Returns the items of a full resync, which cover each replicated directory with everything in
     /// it.
     pub fn whole_copy(&mut self) -> Vec<DirtyRegionId> {
-        let whole = self.places.tops().flat_map(|directory| {
-            [DirtyItem::Attributes { at: directory.clone() }, DirtyItem::Tree { directory }]
-        });
+        let whole = self.places.whole_copy();
         let items: Vec<DirtyRegionId> = whole.map(|item| self.dirty.id(item)).collect();
         items.iter().for_each(|item| self.history.doubt(*item));
         items

@@ -8,6 +8,7 @@
 mod end;
 pub mod layout;
 mod live;
+pub mod precopy;
 mod services;
 
 use std::{
@@ -33,7 +34,7 @@ use tracing::info;
 
 pub use self::end::STOP_TIMEOUT;
 use self::{
-    layout::{LayoutDesk, LayoutDriver, SwitchRequest},
+    layout::{LayoutDesk, LayoutDriver, MembersRequest},
     live::RunningModules,
     services::DaemonServices,
 };
@@ -236,7 +237,7 @@ async fn serve<P: Platform>(platform: &P, state_dir: &Path, ports: Ports) -> Res
         restores: Default::default(),
         console: Router::new(),
     };
-    let (switch, switches) = mpsc::unbounded_channel();
+    let (request, requests) = mpsc::unbounded_channel();
     let record = membership.layout_record();
     let restraint = record.boot_restraint(live.modules.keys().copied());
     let driver = LayoutDriver {
@@ -245,7 +246,7 @@ async fn serve<P: Platform>(platform: &P, state_dir: &Path, ports: Ports) -> Res
         inbox: inbox.clone(),
         log: log.clone(),
         peers: live.links.peers(),
-        switches: switch,
+        requests: request,
         node: membership.node(),
         running: membership.config().clone(),
     };
@@ -255,7 +256,7 @@ async fn serve<P: Platform>(platform: &P, state_dir: &Path, ports: Ports) -> Res
     tokio::select! {
         biased;
         ended = &mut agent => return agent_ended(ended),
-        () = attend(platform, reloads, switches, &mut live, &mut services) => {}
+        () = attend(platform, reloads, requests, &mut live, &mut services) => {}
     }
     let end = end::end(platform, &inbox, &live.modules, &log).await;
     if !end.left.is_empty() {
@@ -364,6 +365,7 @@ async fn start_agent<P: Platform>(
         inbox: inbox.clone(),
         reporter: weak_reporter,
         links,
+        incoming: BTreeMap::new(),
     };
     Ok(StartedAgent { agent, log, live })
 }
@@ -376,12 +378,12 @@ fn report_ignored_settings(reporter: &Reporter, modules: &BTreeMap<ModuleId, Ins
     }
 }
 
-/// Handles requests to reload the modules or to switch to a new layout, until the daemon is asked
-/// to stop.
+/// Handles requests to reload the modules and those of membership changes, until the daemon is
+/// asked to stop.
 async fn attend<P: Platform>(
     platform: &P,
     mut reloads: mpsc::UnboundedReceiver<Reload>,
-    mut switches: mpsc::UnboundedReceiver<SwitchRequest>,
+    mut requests: mpsc::UnboundedReceiver<MembersRequest>,
     live: &mut RunningModules<P::Os>,
     services: &mut DaemonServices,
 ) {
@@ -390,14 +392,20 @@ async fn attend<P: Platform>(
         loop {
             tokio::select! {
                 biased;
-                () = platform.stop_requested() => return,
-                Some(reply) = switches.recv() => {
-                    let switched = match live.switch_layout().await {
-                        Ok(()) => services.restart(platform, &live.membership).await,
-                        failed => failed,
-                    };
-                    drop(reply.send(switched));
-                }
+                () = platform.stop_requested() => return live.end_all_incoming().await,
+                Some(request) = requests.recv() => match request {
+                    MembersRequest::Switch(reply) => {
+                        let switched = match live.switch_layout().await {
+                            Ok(()) => services.restart(platform, &live.membership).await,
+                            failed => failed,
+                        };
+                        drop(reply.send(switched));
+                    }
+                    MembersRequest::Precopy(module, order, reply) => {
+                        drop(reply.send(live.precopy(module, order).await));
+                    }
+                },
+                module = live.next_abandoned() => drop(live.end_incoming(module).await),
                 Some(reply) = reloads.recv() => drop(reply.send(live.change().await)),
             }
         }

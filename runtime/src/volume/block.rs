@@ -16,6 +16,7 @@ mod frozen;
 mod image;
 mod label;
 mod port;
+mod precopy;
 mod quarantine;
 mod role;
 mod settings;

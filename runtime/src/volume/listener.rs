@@ -18,6 +18,7 @@ use rustix::event::{PollFd, PollFlags};
 
 use super::{
     link::{PeerLink, port_in_words},
+    precopy::PrecopyTarget,
     stream::{ConnectionSecurity, OutgoingFrame, StreamConnection, connection_in_words},
 };
 use crate::network::transport::{
@@ -59,6 +60,8 @@ pub struct TargetConnection {
     expected: SocketAddr,
     /// The reason why the target was refused, if it must be reported to the administrator.
     pub complaint: Option<String>,
+    /// The next secondary, which uses the same port during a pre-copy.
+    pub(super) precopy: Option<PrecopyTarget>,
 }
 
 impl TargetConnection {
@@ -73,6 +76,7 @@ impl TargetConnection {
             look_at: Instant::ZERO,
             expected,
             complaint: None,
+            precopy: None,
         }
     }
 
@@ -85,8 +89,7 @@ impl TargetConnection {
     /// Adopts the link of the latest membership change, if there is a newer one. Returns the
     /// module's new signature in that case.
     pub fn renew(&mut self) -> Option<u64> {
-        let (listen, peer, security) = (self.address, self.expected, self.security.clone());
-        let (link, signature) = PeerLink { listen, peer, security }.renewed()?;
+        let (link, signature) = self.renewed()?;
         // A connection that is still open is kept, so that the source's state machine sees its end.
         *self = Self { connection: self.connection.take(), ..Self::new(link) };
         Some(signature)
@@ -158,7 +161,34 @@ impl TargetConnection {
         if let Some(refused) = self.refusals.report(now) {
             tracing::warn!(port = self.address.port(), "refused at the data port: {refused}");
         }
-        greeted
+        let (connection, message) = greeted?;
+        match &self.security {
+            ConnectionSecurity::Tls { peer, .. } if connection.client_name() != Some(peer) => {
+                self.precopy.as_ref()?.hand_over(connection, message);
+                None
+            }
+            _ => Some((connection, message)),
+        }
+    }
+
+    /// Accepts the certificates of the nodes that have joined since the link was made. The rest of
+    /// the link stays, because the target may be in sync.
+    pub(super) fn learn_members(&mut self) {
+        if let Some((PeerLink { security: ConnectionSecurity::Tls { server: newer, .. }, .. }, _)) =
+            self.renewed()
+            && let ConnectionSecurity::Tls { server, .. } = &mut self.security
+        {
+            *server = newer;
+        }
+    }
+
+    fn renewed(&self) -> Option<(PeerLink, u64)> {
+        let (listen, peer, security) = (self.address, self.expected, self.security.clone());
+        PeerLink { listen, peer, security }.renewed()
+    }
+
+    pub(super) const fn port(&self) -> u16 {
+        self.address.port()
     }
 
     fn accept(&mut self, now: Instant) {
@@ -168,6 +198,7 @@ impl TargetConnection {
             let from = from.ip();
             let connection =
                 StreamConnection::accepted(socket, &self.security).and_then(|mut one| {
+                    self.precopy.iter().for_each(|target| one.allow(&target.name));
                     one.fill()?;
                     Ok(one)
                 });

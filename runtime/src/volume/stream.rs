@@ -121,7 +121,12 @@ pub struct StreamConnection {
 enum StreamSession {
     Plain,
     Client(Box<ClientConnection>),
-    Server { tls: Box<ServerConnection>, peer: ServerName<'static>, verified: bool },
+    /// `peers` are the acceptable names. Once `verified`, only the client's name is left.
+    Server {
+        tls: Box<ServerConnection>,
+        peers: Vec<ServerName<'static>>,
+        verified: bool,
+    },
 }
 
 impl StreamConnection {
@@ -169,7 +174,11 @@ impl StreamConnection {
                 let mut server = rustls::ServerConfig::clone(server);
                 server.max_fragment_size = Some(RECORD_BYTES);
                 let tls = ServerConnection::new(Arc::new(server)).map_err(io::Error::other)?;
-                StreamSession::Server { tls: Box::new(tls), peer: peer.clone(), verified: false }
+                StreamSession::Server {
+                    tls: Box::new(tls),
+                    peers: vec![peer.clone()],
+                    verified: false,
+                }
             }
         };
         Self::new(socket.into(), session, false, security.meter())
@@ -195,6 +204,21 @@ impl StreamConnection {
             output: OutgoingQueue::default(),
             meter,
         })
+    }
+
+    /// Lets the client of a newly accepted connection also be the node with this name.
+    pub(super) fn allow(&mut self, name: &ServerName<'static>) {
+        if let StreamSession::Server { peers, verified: false, .. } = &mut self.session {
+            peers.push(name.clone());
+        }
+    }
+
+    /// Returns the authenticated name of the client.
+    pub(super) fn client_name(&self) -> Option<&ServerName<'static>> {
+        match &self.session {
+            StreamSession::Server { peers, verified: true, .. } => peers.first(),
+            _ => None,
+        }
     }
 
     /// Returns whether the other end is connected and authenticated.
@@ -326,10 +350,12 @@ impl StreamConnection {
                     let taken = take_wire(tls, wire, &mut self.input.buffer, |_| Ok(()));
                     taken.inspect_err(|_| send_alert(tls, &mut self.socket))?;
                 }
-                StreamSession::Server { tls, peer, verified } => {
+                StreamSession::Server { tls, peers, verified } => {
                     let taken = take_wire(tls, wire, &mut self.input.buffer, |tls| {
                         if !*verified && !tls.is_handshaking() {
-                            verify_peer(tls, peer)?;
+                            let known = peers.iter().find(|name| verify_peer(tls, name).is_ok());
+                            *peers = vec![known.unwrap_or(&peers[0]).clone()];
+                            verify_peer(tls, &peers[0])?;
                             *verified = true;
                         }
                         Ok(())

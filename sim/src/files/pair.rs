@@ -33,6 +33,7 @@ use super::{
 };
 
 mod backups;
+pub(super) mod moving;
 mod node;
 mod primary;
 mod secondary;

@@ -479,6 +479,7 @@ impl ReplicationSource {
         if let Some(admission) = &mut self.admission {
             admission.full = false;
         }
+        self.precopy.take_if(|it| it.is_adopted());
         self.announce_caught_up(now, bytes_copied, out);
         // Every waiting barrier covers only changes from before the last pass, and the target now
         // has those changes.

@@ -37,7 +37,7 @@ use havre_replication::{
     frozen::refresh::LiveData,
 };
 use havre_runtime::volume::{
-    frozen::FrozenKeeper, helper::HelperThread, listener::TargetConnection,
+    frozen::FrozenKeeper, helper::HelperThread, listener::TargetConnection, precopy::PrecopyThread,
     verification::SourceVerification,
 };
 use rustix::io::Errno;
@@ -120,6 +120,7 @@ pub(super) struct SourceDataPath {
     syncer: HelperThread<SourceReport>,
     shipping: Shipping,
     peer: TargetConnection,
+    precopy: PrecopyThread,
     cork: StreamCork,
     copying: ItemCopying,
     verification: SourceVerification,
@@ -189,6 +190,7 @@ impl SourceDataPath {
                     syncer: HelperThread::new("havre-sync", Arc::clone(waker)),
                     shipping: Shipping::default(),
                     peer: TargetConnection::new(settings.link()),
+                    precopy: PrecopyThread::new(clock::now),
                     cork: StreamCork::default(),
                     settle_at: Some(clock::now() + SETTLE_PERIOD),
                     store_check: mounts::StoreCheck::default(),

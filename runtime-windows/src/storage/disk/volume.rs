@@ -160,6 +160,7 @@ impl MountedDirectories {
             VolumeRequest::Admit { .. }
             | VolumeRequest::Standalone { .. }
             | VolumeRequest::ReportActivity
+            | VolumeRequest::Precopy(_)
             | VolumeRequest::Settle
             | VolumeRequest::AcknowledgeReceipt
             | VolumeRequest::Probe(_) => {}

@@ -14,7 +14,7 @@ use havre_core::{
         layout::{ClusterLayout, LayoutId},
         module::ServiceMode,
     },
-    effect::{Answer, Command, NodeRestraint},
+    effect::{Answer, Command, NodeRestraint, PrecopyProgress},
     event::EventLevel,
     ids::{ModuleId, NodeId},
     machine::{Machine as _, Out},
@@ -27,6 +27,7 @@ use havre_core::{
 };
 use tokio::sync::{mpsc, oneshot, watch};
 
+use super::precopy::PrecopyOrder;
 use crate::{
     events::{
         log::{LogEntry, NODE_LOG},
@@ -49,8 +50,13 @@ const REPLY_PAUSE: Duration = Duration::from_millis(300);
 /// The maximum number of proposals, and of messages, that wait for the state machine.
 const WAITING_MAX: usize = 64;
 
-/// A request to make the running daemon use the membership that is on its disk.
-pub(super) type SwitchRequest = oneshot::Sender<anyhow::Result<()>>;
+/// What a membership change asks of the running daemon.
+#[derive(Debug)]
+pub(super) enum MembersRequest {
+    /// Use the membership that is on the disk.
+    Switch(oneshot::Sender<anyhow::Result<()>>),
+    Precopy(ModuleId, PrecopyOrder, oneshot::Sender<anyhow::Result<Option<PrecopyProgress>>>),
+}
 
 /// This node's knowledge of the cluster's layout.
 #[derive(Debug, Clone)]
@@ -75,11 +81,26 @@ type Decision = oneshot::Sender<Result<CommittedChange, ChangeRefusal>>;
 pub struct LayoutDesk {
     proposals: mpsc::Sender<(LayoutId, ClusterLayout, Decision)>,
     progress: watch::Receiver<LayoutProgress>,
+    requests: mpsc::UnboundedSender<MembersRequest>,
 }
 
 impl LayoutDesk {
     pub fn progress(&self) -> LayoutProgress {
         self.progress.borrow().clone()
+    }
+
+    /// Carries out this node's part in the copy that precedes a move.
+    ///
+    /// # Errors
+    /// The data path has failed, or the daemon is stopping.
+    pub async fn precopy(
+        &self,
+        module: ModuleId,
+        order: PrecopyOrder,
+    ) -> anyhow::Result<Option<PrecopyProgress>> {
+        let (reply, replied) = oneshot::channel();
+        self.requests.send(MembersRequest::Precopy(module, order, reply)).map_err(|_| AgentGone)?;
+        replied.await.map_err(|_| AgentGone)?
     }
 
     /// Proposes `layout`, which was derived from the layout `base`, and waits for the decision.
@@ -103,7 +124,7 @@ pub(super) struct LayoutDriver {
     pub(super) inbox: Inbox,
     pub(super) log: LogHandle,
     pub(super) peers: Peers,
-    pub(super) switches: mpsc::UnboundedSender<SwitchRequest>,
+    pub(super) requests: mpsc::UnboundedSender<MembersRequest>,
     pub(super) node: NodeId,
     /// The layout that the daemon is using.
     pub(super) running: ClusterConfig,
@@ -116,8 +137,9 @@ impl LayoutDriver {
         let machine = Reconfiguration::new(self.node, record, restraint, (self.clock)());
         let (proposals, proposed) = mpsc::channel(WAITING_MAX);
         let (publish, progress) = watch::channel(progress_of(&machine));
+        let requests = self.requests.clone();
         tokio::task::spawn_local(self.run(machine, proposed, publish));
-        LayoutDesk { proposals, progress }
+        LayoutDesk { proposals, progress, requests }
     }
 
     async fn run(
@@ -208,7 +230,7 @@ impl LayoutDriver {
 
     async fn switch(&mut self, layout: ClusterLayout) -> Result<Option<String>, AgentGone> {
         let (request, switched) = oneshot::channel();
-        self.switches.send(request).map_err(|_| AgentGone)?;
+        self.requests.send(MembersRequest::Switch(request)).map_err(|_| AgentGone)?;
         if let Err(error) = switched.await.map_err(|_| AgentGone)? {
             return Ok(Some(crate::terminal::describe(&error)));
         }

@@ -15,6 +15,7 @@ use havre_core::{
 };
 use tracing::{info, warn};
 
+use super::precopy::IncomingModule;
 use crate::{
     api::routes::ReloadError,
     events::{report::Reporter, text::EventNames},
@@ -39,6 +40,7 @@ pub(super) struct RunningModules<O> {
     pub(super) inbox: Inbox,
     pub(super) reporter: Weak<Reporter>,
     pub(super) links: PeerLinks,
+    pub(super) incoming: BTreeMap<ModuleId, IncomingModule>,
 }
 
 /// The change that a reload makes to one module.
@@ -169,7 +171,7 @@ impl<O: Os> RunningModules<O> {
             reporter.name(id, &module.name);
         }
         self.os.make_files(&module).await;
-        self.os.install(&module).await.map_err(ReloadError::System)?;
+        self.install_resources(&module).await.map_err(ReloadError::System)?;
         let ModuleSetup { name, signature, config } = module.setup();
         let (config, saved) = (Box::new(config), Box::new(saved.of(id)));
         let installed =

@@ -9,7 +9,7 @@ use havre_core::{
     ids::Seq,
     replication::{
         intent::Intent,
-        source::{ReplicationSource, SourceConfig, SourceInput},
+        source::{PassReport, ReplicationSource, SourceConfig, SourceInput},
         stream::{StreamElement, StreamMessage as _, ToSource, ToTarget},
     },
     rng::Rng,
@@ -18,7 +18,7 @@ use havre_core::{
 use havre_replication::{
     ReplicationError,
     blocks::{BlockDisks, BlockSource, BlockSourceHost, JobQueue, REGION_BYTES},
-    driver::{SourceDriver as _, SourceLink},
+    driver::{PrecopyPass, PrecopySender, SourceDriver as _, SourceLink},
 };
 use rustix::event::PollFd;
 
@@ -27,6 +27,7 @@ use super::{
     disks::ModuleDisks,
     frozen,
     port::IscsiPort,
+    precopy,
     shipping::KeptFrames,
     verification,
     waker::LoopWaker,
@@ -39,6 +40,7 @@ use crate::{
         bandwidth::{self, BandwidthMeter},
         frozen::FrozenKeeper,
         listener::TargetConnection,
+        precopy::PrecopyThread,
         traffic::{self, TrafficCounters},
         verification::{SourceVerification, VerificationStep},
     },
@@ -50,6 +52,7 @@ pub(super) struct SourceHost {
     portal: IscsiPortal,
     peer: TargetConnection,
     kept: KeptFrames,
+    precopy: PrecopyThread,
     traffic: Arc<TrafficCounters>,
     meter: Arc<BandwidthMeter>,
     verification: SourceVerification,
@@ -81,6 +84,7 @@ pub(super) fn start(
         portal,
         peer: TargetConnection::new(settings.link.clone()),
         kept: KeptFrames::new(),
+        precopy: PrecopyThread::new(settings.system.clock),
         traffic: traffic::of(settings.module),
         meter: bandwidth::meter_of(settings.module),
         verification: SourceVerification::new(setup),
@@ -215,6 +219,27 @@ impl SourceLink for SourceHost {
 
     fn disconnect(&mut self) {
         self.peer.disconnect();
+    }
+
+    fn precopy(&mut self) -> Option<&mut dyn PrecopySender> {
+        Some(self)
+    }
+}
+
+impl PrecopySender for SourceHost {
+    fn begin_pass(&mut self, pass: PrecopyPass, certificate_name: &str) {
+        let disks = Arc::clone(self.workers.disks());
+        self.precopy.begin(&mut self.peer, certificate_name, move |link, hello| {
+            precopy::run_pass(pass, hello, link, &disks)
+        });
+    }
+
+    fn pass_report(&mut self) -> PassReport {
+        self.precopy.report()
+    }
+
+    fn cancel_pass(&mut self) {
+        self.precopy.cancel(&mut self.peer);
     }
 }
 

@@ -17,8 +17,9 @@ use havre_core::{
         intent::{BatchId, DirtyRegionId, DirtyRegionSet, Intent},
         item::{ResyncStep, StepAnswer},
         source::{
-            ApplyOutcome, PeerInput, ReplicationSource, RequestDisposition, RequestTicket,
-            ResyncInput, SourceCommand, SourceConfig, SourceInput, SourceMode, SourceRequestKind,
+            ApplyOutcome, PassReport, PeerInput, ReplicationSource, RequestDisposition,
+            RequestTicket, ResyncInput, SourceCommand, SourceConfig, SourceInput, SourceMode,
+            SourceRequestKind,
         },
         stream::{ItemKey, StreamElement, ToSource, ToTarget},
     },
@@ -28,7 +29,7 @@ use havre_core::{
 };
 use havre_replication::{
     ReplicationError,
-    driver::{SourceDriver, SourceDriverState, SourceLink},
+    driver::{PrecopyPass, PrecopySender, SourceDriver, SourceDriverState, SourceLink},
     files::{
         history::CopyRequest,
         outcome::{CallError, CallProgress, of_failed_call},
@@ -69,7 +70,7 @@ pub(super) struct CopyBatch {
 pub(super) struct Primary {
     pub(super) node: FileNode,
     state: SourceDriverState,
-    now: Instant,
+    pub(super) now: Instant,
     pub(super) application: SimulatedApplication,
     pub(super) files: FileSource,
     calls: BTreeMap<RequestTicket, (FileStep, PreparedCall, DirtyRegionSet)>,
@@ -84,6 +85,9 @@ pub(super) struct Primary {
     due: Vec<(DirtyRegionId, CopyRequest)>,
     step: (Vec<u8>, Vec<u8>),
     answer: Option<StepAnswer>,
+    /// The pass of a pre-copy that is waiting to be run, and the result of the last one.
+    pub(super) pass: Option<PrecopyPass>,
+    pub(super) pass_report: PassReport,
 }
 
 impl Primary {
@@ -111,6 +115,8 @@ impl Primary {
             due: Vec::new(),
             step: Default::default(),
             answer: None,
+            pass: None,
+            pass_report: PassReport::Running { bytes: 0 },
         }
     }
 
@@ -294,6 +300,24 @@ impl SourceLink for Primary {
     fn disconnect(&mut self) {
         self.protocol = None;
     }
+
+    fn precopy(&mut self) -> Option<&mut dyn PrecopySender> {
+        Some(self)
+    }
+}
+
+impl PrecopySender for Primary {
+    fn begin_pass(&mut self, pass: PrecopyPass, _: &str) {
+        self.pass = Some(pass);
+    }
+
+    fn pass_report(&mut self) -> PassReport {
+        self.pass_report.clone()
+    }
+
+    fn cancel_pass(&mut self) {
+        self.pass = None;
+    }
 }
 
 impl SourceDriver for Primary {
@@ -412,6 +436,10 @@ impl SourceDriver for Primary {
     fn discard(&mut self) {
         self.files.encoder.discard();
         self.end_round();
+    }
+
+    fn forget_target(&mut self) {
+        self.files.forget_target(&self.state.machine);
     }
 
     fn caught_up(&mut self) {

@@ -8,7 +8,9 @@ use havre_core::{
     replication::{
         intent::{BatchId, DirtyRegionId},
         item::StepAnswer,
-        source::{RequestDisposition, RequestTicket, ResyncInput, SourceCommand, SourceInput},
+        source::{
+            PassReport, RequestDisposition, RequestTicket, ResyncInput, SourceCommand, SourceInput,
+        },
         stream::{ItemKey, ToTarget},
     },
     status::ResyncProgress,
@@ -16,11 +18,12 @@ use havre_core::{
 };
 use havre_replication::{
     ReplicationError,
-    driver::{SourceDriver, SourceDriverState, SourceLink},
+    driver::{PrecopyPass, PrecopySender, SourceDriver, SourceDriverState, SourceLink},
+    files::precopy,
 };
 
 use super::SourceDataPath;
-use crate::daemon::clock;
+use crate::{daemon::clock, storage::volume::quarantined::directory_sizes};
 
 impl SourceLink for SourceDataPath {
     fn listen(&mut self) -> Result<(), ReplicationError> {
@@ -51,6 +54,27 @@ impl SourceLink for SourceDataPath {
 
     fn disconnect(&mut self) {
         self.peer.disconnect();
+    }
+
+    fn precopy(&mut self) -> Option<&mut dyn PrecopySender> {
+        Some(self)
+    }
+}
+
+impl PrecopySender for SourceDataPath {
+    fn begin_pass(&mut self, pass: PrecopyPass, certificate_name: &str) {
+        let places = self.files.places.clone();
+        self.precopy.begin(&mut self.peer, certificate_name, move |mut link, hello| {
+            precopy::run_pass(pass, hello, &mut link, places, directory_sizes)
+        });
+    }
+
+    fn pass_report(&mut self) -> PassReport {
+        self.precopy.report()
+    }
+
+    fn cancel_pass(&mut self) {
+        self.precopy.cancel(&mut self.peer);
     }
 }
 
@@ -161,6 +185,10 @@ impl SourceDriver for SourceDataPath {
     fn discard(&mut self) {
         self.files.encoder.discard();
         self.end_round();
+    }
+
+    fn forget_target(&mut self) {
+        self.files.forget_target(&self.state.machine);
     }
 
     fn caught_up(&mut self) {

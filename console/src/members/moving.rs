@@ -1,0 +1,259 @@
+//! Copies a mirror's data to its next secondary before a move is proposed, so that the present
+//! secondary protects the mirror until only a short resync is left (docs/adr/0033-pre-copy.md).
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use axum::{Json, extract::State, routing::post};
+use havre_core::{
+    config::layout::LayoutEdit,
+    effect::PrecopyProgress,
+    generation::Generation,
+    ids::ModuleId,
+    status::{ModuleStatus, State as ModuleState},
+};
+use havre_runtime::{
+    api::{client::ClientError, routes::RefusedRequest},
+    node::{daemon::precopy::PrecopyOrder, server::on_a_thread},
+    packages::{ModuleFolders, archive::Package},
+    terminal,
+};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+
+use super::{
+    MembersState,
+    adoption::{conflict, fetch_package},
+};
+use crate::{
+    context::{Console, ConsoleState},
+    routes::{ApiOperation, RouteTable},
+};
+
+const PATH: &str = "/api/v1/members/precopy";
+const POLL_PERIOD: Duration = Duration::from_millis(250);
+/// The copy is given up after this many failures. Each is followed by a pause.
+const FAILURES_MAX: u32 = 3;
+const FAILURE_PAUSE: Duration = Duration::from_secs(5);
+
+/// A move whose data are being copied. The cluster's layout has not changed yet.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct PendingMove {
+    pub module: String,
+    /// The next secondary.
+    pub node: String,
+    /// The first pass copies everything, and each further pass copies what has changed meanwhile.
+    pub pass: u32,
+    /// The bytes that this pass has compared or copied.
+    pub bytes: u64,
+    pub is_cancelled: bool,
+}
+
+impl std::fmt::Display for PendingMove {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let (Self { module, node, pass, .. }, bytes) = (self, terminal::bytes(self.bytes));
+        write!(f, "copying {module} to {node} before the move: pass {pass}, {bytes} done")
+    }
+}
+
+/// Shows a move as pending until it is dropped.
+pub(super) struct ShownMove<'a>(&'a watch::Sender<Option<PendingMove>>);
+
+impl Drop for ShownMove<'_> {
+    fn drop(&mut self) {
+        self.0.send_replace(None);
+    }
+}
+
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+struct MirrorMove {
+    module: String,
+    id: ModuleId,
+    primary: String,
+    newcomer: String,
+    generation: Generation,
+}
+
+#[derive(Clone, Copy, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+enum MoveStep {
+    Send,
+    Receive,
+    Renew,
+    Finish,
+    Cancel,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+struct MoveRequest {
+    of: MirrorMove,
+    step: MoveStep,
+}
+
+pub(super) fn routes(table: &mut RouteTable) {
+    let step = ApiOperation::post(PATH, "A step of the copy before a move, for the other nodes.");
+    table.api(step.takes::<MoveRequest>().answers::<Option<PrecopyProgress>>(), post(take_step));
+}
+
+async fn take_step(
+    State(console): ConsoleState,
+    Json(MoveRequest { of, step }): Json<MoveRequest>,
+) -> Result<Json<Option<PrecopyProgress>>, RefusedRequest> {
+    let done = async {
+        console
+            .state::<MembersState>()
+            .layouts
+            .precopy(of.id, of.order(&console, step).await?)
+            .await
+    };
+    done.await.map(Json).map_err(|error| conflict(format!("{error:#}")))
+}
+
+/// Cancels the pending move if `edit` places its module again, and refuses any other change.
+pub(super) async fn make_way(console: &Console, edit: &LayoutEdit) -> Result<()> {
+    let pending = &console.state::<MembersState>().pending_move;
+    let Some(PendingMove { module, node, .. }) = pending.borrow().clone() else { return Ok(()) };
+    ensure!(
+        matches!(edit, LayoutEdit::Place { module: placed, .. } if *placed == module),
+        "{module} is being copied to {node}; wait, or cancel that move by placing {module} on its \
+         present nodes"
+    );
+    pending.send_modify(|it| it.iter_mut().for_each(|it| it.is_cancelled = true));
+    pending.subscribe().wait_for(|it| it.as_ref().is_none_or(|it| !it.is_cancelled)).await?;
+    Ok(())
+}
+
+/// Fills the new node among `nodes`. Does nothing if the mirror has no protection to keep, or if
+/// one of the nodes runs a release without the pre-copy. `shown` keeps the move on display.
+pub(super) async fn precopy<'a>(
+    console: &'a Console,
+    module: &str,
+    nodes: &[String],
+    shown: &mut Option<ShownMove<'a>>,
+) -> Result<()> {
+    let Some(it) = MirrorMove::find(console, module, nodes).await? else { return Ok(()) };
+    let pending = &console.state::<MembersState>().pending_move;
+    let (module, node) = (module.to_owned(), it.newcomer.clone());
+    let new = PendingMove { module, node, pass: 1, bytes: 0, is_cancelled: false };
+    let is_first = pending.send_if_modified(|it| it.is_none() && it.replace(new).is_none());
+    ensure!(is_first, "another move has just begun");
+    *shown = Some(ShownMove(pending));
+    match it.cancel(console).await {
+        Err(error) if matches!(error.downcast_ref(), Some(ClientError::UnknownRoute)) => {
+            return Ok(());
+        }
+        other => other?,
+    }
+    let copied = it.copy(console).await;
+    if copied.is_err() {
+        // A node that cannot be told forgets the copy when it expires.
+        let _ = it.cancel(console).await;
+    }
+    copied.with_context(|| format!("{} was not copied to {}", it.module, it.newcomer))
+}
+
+impl MirrorMove {
+    async fn find(console: &Console, module: &str, nodes: &[String]) -> Result<Option<Self>> {
+        let [one, other] = nodes else { return Ok(None) };
+        for (primary, newcomer) in [(one, other), (other, one)] {
+            let modules = console.client(primary).status().await?.node.modules;
+            let is_kept = |it: &&ModuleStatus| {
+                (&*it.name, it.state) == (module, ModuleState::Prim)
+                    && it.peers.iter().all(|peer| peer.name != *newcomer)
+            };
+            if let Some(status) = modules.iter().find(is_kept) {
+                let [module, primary, newcomer] = [module, primary, newcomer].map(str::to_owned);
+                let (id, generation) = (status.module, status.lineage.current);
+                return Ok(generation.map(|generation| Self {
+                    module,
+                    id,
+                    primary,
+                    newcomer,
+                    generation,
+                }));
+            }
+        }
+        Ok(None)
+    }
+
+    async fn ask(
+        &self,
+        console: &Console,
+        node: &str,
+        step: MoveStep,
+    ) -> Result<Option<PrecopyProgress>> {
+        let request = MoveRequest { of: self.clone(), step };
+        console.client(node).post(PATH, &request).await.with_context(|| node.to_owned())
+    }
+
+    async fn cancel(&self, console: &Console) -> Result<()> {
+        let newcomer = self.ask(console, &self.newcomer, MoveStep::Cancel).await;
+        self.ask(console, &self.primary, MoveStep::Cancel).await.and(newcomer).map(drop)
+    }
+
+    async fn copy(&self, console: &Console) -> Result<()> {
+        let (pending, mut failures) = (&console.state::<MembersState>().pending_move, 0);
+        while pending.borrow().as_ref().is_some_and(|it| !it.is_cancelled) {
+            match self.poll(console).await {
+                Ok(Some(PrecopyProgress::Copying { pass, bytes })) => {
+                    pending.send_modify(|it| {
+                        it.iter_mut().for_each(|it| (it.pass, it.bytes) = (pass, bytes))
+                    });
+                    tokio::time::sleep(POLL_PERIOD).await;
+                }
+                // A mirror without replicated data reports nothing.
+                Ok(Some(PrecopyProgress::Ready) | None) => {
+                    return self.ask(console, &self.newcomer, MoveStep::Finish).await.map(drop);
+                }
+                Err(error) if failures + 1 == FAILURES_MAX => return Err(error),
+                Err(error) => {
+                    let (module, error) = (&self.module, format!("{error:#}"));
+                    tracing::warn!(module, error, "the copy for a move is tried again");
+                    failures += 1;
+                    tokio::time::sleep(FAILURE_PAUSE).await;
+                }
+            }
+        }
+        bail!("the move was cancelled")
+    }
+
+    async fn poll(&self, console: &Console) -> Result<Option<PrecopyProgress>> {
+        if self.ask(console, &self.newcomer, MoveStep::Renew).await.is_err() {
+            // The node has not begun to receive, or its daemon has restarted.
+            self.ask(console, &self.primary, MoveStep::Cancel).await?;
+            self.ask(console, &self.primary, MoveStep::Send).await?;
+            self.ask(console, &self.newcomer, MoveStep::Receive).await?;
+        }
+        self.ask(console, &self.primary, MoveStep::Send).await
+    }
+
+    async fn order(&self, console: &Console, step: MoveStep) -> Result<PrecopyOrder> {
+        let cluster = console.membership.config();
+        let id_of =
+            |name: &str| cluster.node_named(name).with_context(|| format!("{name} is no node"));
+        Ok(match step {
+            MoveStep::Send => PrecopyOrder::Send(id_of(&self.newcomer)?),
+            MoveStep::Renew => PrecopyOrder::Renew,
+            MoveStep::Finish => PrecopyOrder::Finish,
+            MoveStep::Cancel => PrecopyOrder::Cancel,
+            MoveStep::Receive => {
+                let Self { module: name, id, primary, newcomer, generation } = self.clone();
+                let (source, zip) =
+                    (id_of(&primary)?, fetch_package(&console.client(&primary), &name).await?);
+                let edit =
+                    LayoutEdit::Place { module: name.clone(), nodes: vec![primary, newcomer] };
+                let (layout, folders) =
+                    (edit.apply(cluster, 0)?, ModuleFolders::of(console.state_dir()));
+                let read = move || {
+                    anyhow::Ok(folders.preview(&name, id, &Package::read(&zip)?, &layout.0)?)
+                };
+                PrecopyOrder::Receive {
+                    module: Box::new(on_a_thread(read).await?.module),
+                    source,
+                    generation,
+                }
+            }
+        })
+    }
+}
