@@ -107,6 +107,13 @@ impl Mirror {
     }
 
     fn volume_failed(&mut self, now: Instant, error: &str, out: &mut Out<MirrorAction>) {
+        // The data path is still a target, so this copy is spoiled and the peer's is intact.
+        if matches!(self.mode, MirrorMode::Promoting { from: State::Second, .. })
+            && self.promotion.can_retract()
+            && self.peer_can_take_back()
+        {
+            self.copy_failed(now, error, out);
+        }
         if let MirrorMode::Promoting { .. }
         | MirrorMode::Primary { .. }
         | MirrorMode::Restarting { .. }

@@ -51,11 +51,13 @@ pub(super) struct CoveringHalt {
     halted: Mutex<bool>,
     /// Interrupts [`rest`](Self::rest). Without a waker, a halt does not shorten the wait.
     waker: Option<Waker>,
+    /// Interrupts one rest of the thread that watches the mount table.
+    nudge: Option<Waker>,
 }
 
 impl Default for CoveringHalt {
     fn default() -> Self {
-        Self { halted: Mutex::new(false), waker: Waker::new().ok() }
+        Self { halted: Mutex::new(false), waker: Waker::new().ok(), nudge: Waker::new().ok() }
     }
 }
 
@@ -69,6 +71,10 @@ impl CoveringHalt {
         self.waker.iter().for_each(Waker::wake);
     }
 
+    pub(super) fn nudge(&self) {
+        self.nudge.iter().for_each(Waker::wake);
+    }
+
     pub(super) fn is_halted(&self) -> bool {
         *self.lock()
     }
@@ -77,9 +83,12 @@ impl CoveringHalt {
     /// the open file of that table. Returns `false` if the wait timed out.
     pub(super) fn rest(&self, span: Duration, mounts: Option<&File>) -> bool {
         let changes = mounts.iter().map(|list| PollFd::new(list, PollFlags::PRI));
-        let halt = self.waker.iter().map(|waker| PollFd::new(waker, PollFlags::IN));
+        let nudge = self.nudge.as_ref().filter(|_| mounts.is_some());
+        let halt = self.waker.iter().chain(nudge).map(|waker| PollFd::new(waker, PollFlags::IN));
         let mut awaited: Vec<_> = changes.chain(halt).collect();
-        poll(&mut awaited, Timespec::try_from(span).ok().as_ref()) != Ok(0)
+        let is_woken = poll(&mut awaited, Timespec::try_from(span).ok().as_ref()) != Ok(0);
+        nudge.filter(|_| is_woken).into_iter().for_each(Waker::reset);
+        is_woken
     }
 
     fn unless_halted<T>(&self, job: impl FnOnce() -> io::Result<T>) -> io::Result<T> {

@@ -208,7 +208,8 @@ impl ForeignWriterSearch {
         }
     }
 
-    fn run(mut self, anchors: &SharedAnchors, role: WatchedRole) {
+    /// Drops each sender that arrives in `waiters` once all earlier writes have been reported.
+    fn run(mut self, anchors: &SharedAnchors, role: WatchedRole, waiters: &Receiver<Sender<()>>) {
         let list = std::fs::File::open("/proc/self/mountinfo").ok();
         let anchor =
             |(number, path): (usize, &PathBuf)| DirectoryAnchor::new(number, path, self.serves);
@@ -222,6 +223,7 @@ impl ForeignWriterSearch {
         // The first iteration detects mounts that appeared while the paths were being covered.
         let mut mounts_changed = true;
         while !self.halt.is_halted() {
+            let waiting = Vec::from_iter(waiters.try_iter());
             for lost in anchors.extract_if(.., |anchor| anchor.is_lost()) {
                 self.send_report(ForeignWriterReport::Displaced { number: lost.number });
             }
@@ -233,7 +235,7 @@ impl ForeignWriterSearch {
                 }
                 self.scan_processes();
             }
-            if self.update_invisible_users() {
+            if self.update_invisible_users() || !waiting.is_empty() && self.has_other_ways() {
                 self.scan_processes();
             }
             self.unwatched_since = now;
@@ -250,6 +252,7 @@ impl ForeignWriterSearch {
             // exiting.
             self.report_writes();
             self.present();
+            drop(waiting);
             let sleep = |span| self.halt.rest(span, list.as_ref());
             let span = until_next(PERIOD);
             mounts_changed =

@@ -44,7 +44,7 @@ use rustix::io::Errno;
 
 use super::{
     direct::DirectWriter, frozen, mounting, offline_changes::BackgroundSearch,
-    out_of_band_writers::ForeignWriters, settings::VolumeSettings, trust::SyncTrust,
+    out_of_band_writers::ForeignWriters, settings::VolumeSettings, target::duty, trust::SyncTrust,
     uring::FlushRing, verification,
 };
 use crate::{
@@ -256,7 +256,14 @@ impl SourceDataPath {
 
     /// Stops the data path, unmounts, and returns the dirty set.
     pub(super) fn end(mut self, settings: &VolumeSettings) -> DirtySet {
-        self.out_of_band_writers.end(&mut self.files.dirty);
+        self.out_of_band_writers.catch_up();
+        for root in self.out_of_band_writers.end(&mut self.files.dirty) {
+            duty::record_unreplicated(
+                settings,
+                &self.directories[usize::from(root)],
+                &self.files.dirty,
+            );
+        }
         self.direct.wait_for_all();
         let written = std::iter::from_fn(|| self.direct.finished())
             .map(|(it, _)| PendingOperation::Flushing(it.root, it.operation));

@@ -12,14 +12,14 @@ use bytes::BytesMut;
 use havre_core::{
     effect::VolumeEvent,
     generation::Generation,
-    ids::Seq,
+    ids::{OpId, Seq},
     machine::{Machine as _, earliest},
     replication::{
         StoreFailure,
         intent::DirtyRegionId,
         record::FileTime,
         stream::{ItemKey, StreamElement, ToSource, ToTarget, split_frame},
-        target::{ReplicationTarget, TargetConfig, TargetInput, TargetState},
+        target::{ReplicationTarget, TargetCommand, TargetConfig, TargetInput, TargetState},
     },
     time::Instant,
 };
@@ -422,6 +422,13 @@ impl TargetLink for TargetDataPath {
 impl TargetDriver for TargetDataPath {
     fn state(&mut self) -> &mut TargetDriverState {
         &mut self.state
+    }
+
+    fn command(&mut self, op: OpId, command: TargetCommand) {
+        // A copy that another process has just changed must not take over.
+        self.out_of_band_writers.catch_up();
+        self.take_out_of_band_writers();
+        self.input(TargetInput::Command { op, command });
     }
 
     fn link(&mut self) -> &mut impl TargetLink {

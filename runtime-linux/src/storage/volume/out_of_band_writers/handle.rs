@@ -1,10 +1,11 @@
 //! Starts and stops the detection thread, and passes its reports to the data path.
 
 use std::{
+    collections::BTreeSet,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
-        mpsc::{Receiver, RecvTimeoutError, channel},
+        mpsc::{Receiver, RecvTimeoutError, Sender, channel},
     },
     time::{Duration, Instant},
 };
@@ -26,9 +27,10 @@ use crate::{
     },
 };
 
-/// How long to wait for the thread's first report, and for the thread to exit. The waits are
-/// limited because the thread may be blocked on a hung file system.
+/// How long to wait for the thread's first report, for its latest findings, and for its exit. The
+/// waits are limited because the thread may be blocked on a hung file system.
 const FIRST_MAX: Duration = Duration::from_secs(if cfg!(test) { 600 } else { 60 });
+const CATCH_UP_MAX: Duration = Duration::from_secs(1);
 const END_MAX: Duration = Duration::from_millis(200);
 
 /// The pause between two verifications, while out-of-band writes can go undetected.
@@ -51,6 +53,9 @@ pub(in crate::storage::volume) enum WatchedRole {
 pub(in crate::storage::volume) struct ForeignWriters {
     reports: Receiver<ForeignWriterReport>,
     halt: Arc<CoveringHalt>,
+    waiters: Sender<Sender<()>>,
+    /// The directories with out-of-band writes that no resync has compared yet.
+    uncompared: BTreeSet<u8>,
     busy: bool,
     /// The deadline for the first report.
     first_until: Option<Instant>,
@@ -73,7 +78,7 @@ impl ForeignWriters {
         let mut search = ForeignWriterSearch::new(serves, settings, places, waker, sender);
         let (halt, anchors) = (Arc::clone(&search.halt), SharedAnchors::default());
         let (shared, is_limited) = (Arc::clone(&anchors), Arc::clone(&search.is_limited));
-        let mut busy = false;
+        let (mut busy, (waiters, waiting)) = (false, channel());
         if let Some(descriptor_store) = settings.descriptor_store.clone() {
             busy = true;
             let name = "havre-strangers"; // Stored name.
@@ -84,7 +89,7 @@ impl ForeignWriters {
                 search.own = OwnProcesses::with_descriptor_store(
                     descriptor_store.and_then(|descriptor_store| descriptor_store.pid()),
                 );
-                search.run(&shared, role);
+                search.run(&shared, role, &waiting);
             }) {
                 let text = format!(
                     "cannot start the thread that detects out-of-band writers ({error}): raise the \
@@ -95,7 +100,16 @@ impl ForeignWriters {
             }
         }
         let first_until = Some(Instant::now() + FIRST_MAX);
-        Self { reports, halt, busy, first_until, anchors, is_limited }
+        Self {
+            reports,
+            halt,
+            waiters,
+            uncompared: BTreeSet::new(),
+            busy,
+            first_until,
+            anchors,
+            is_limited,
+        }
     }
 
     /// Returns how often the copies must be verified, if out-of-band writes can go undetected.
@@ -109,11 +123,29 @@ impl ForeignWriters {
         self.busy && self.first_until.is_none_or(|until| until > Instant::now())
     }
 
+    /// Waits until the writes so far have been reported. Call this before the roles change, because
+    /// the thread otherwise looks only once a second.
+    pub(in crate::storage::volume) fn catch_up(&self) {
+        let (waiter, done) = channel();
+        // Before the first report, the copies are not in sync anyway.
+        if self.first_until.is_none() && self.waiters.send(waiter).is_ok() {
+            self.halt.nudge();
+            let _ = done.recv_timeout(CATCH_UP_MAX);
+        }
+    }
+
+    pub(in crate::storage::volume) fn note_resynchronised(&mut self) {
+        self.uncompared.clear();
+    }
+
     pub(in crate::storage::volume) fn report(&mut self) -> Option<ForeignWriterReport> {
         let report = self.reports.try_recv().ok()?;
         if !matches!(report, ForeignWriterReport::Outdated { .. }) {
             self.busy = !matches!(report, ForeignWriterReport::Present { busy: false, .. });
             self.first_until = None;
+        }
+        if let ForeignWriterReport::Written { items, .. } = &report {
+            self.uncompared.extend(items.iter().map(|item| item.place().root));
         }
         Some(report)
     }
@@ -121,7 +153,10 @@ impl ForeignWriters {
     /// Stops detection, and marks the last reported writes as dirty. No more paths are covered
     /// after this call, and the thread soon closes all its descriptors. Also unmounts Havre's
     /// mounts that are no longer at their configured paths, because the caller would not find them.
-    pub(in crate::storage::volume) fn end(self, table: &mut DirtySet) {
+    ///
+    /// Returns the numbers of the directories whose out-of-band writes the peer lacks.
+    pub(in crate::storage::volume) fn end(mut self, table: &mut DirtySet) -> BTreeSet<u8> {
+        let mut uncompared = std::mem::take(&mut self.uncompared);
         self.halt.halt();
         for mount in self.anchors.get().into_iter().flatten().filter_map(|it| it.stray_mount()) {
             if let Err(error) = elsewhere::unmount(&mount) {
@@ -133,11 +168,12 @@ impl ForeignWriters {
         loop {
             let recorded = match next() {
                 Ok(ForeignWriterReport::Written { items, .. }) => {
+                    uncompared.extend(items.iter().map(|item| item.place().root));
                     let regions: Vec<_> = items.into_iter().map(|item| table.id(item)).collect();
                     table.persist(&regions)
                 }
                 Ok(_) => Ok(()),
-                Err(RecvTimeoutError::Disconnected) => return,
+                Err(RecvTimeoutError::Disconnected) => return uncompared,
                 Err(RecvTimeoutError::Timeout) => break,
             };
             if let Err(error) = recorded {
@@ -151,6 +187,7 @@ impl ForeignWriters {
         {
             tracing::error!(%error, "cannot record the shutdown time in the write-intent log");
         }
+        uncompared
     }
 }
 

@@ -192,6 +192,7 @@ impl SourceDriver for SourceDataPath {
     }
 
     fn caught_up(&mut self) {
+        self.out_of_band_writers.note_resynchronised();
         self.files.dirty.void_hints();
         self.end_round();
     }

@@ -144,12 +144,24 @@ pub(in crate::storage::volume) fn record_unmount(
     bare: &Path,
     table: &mut DirtySet,
 ) {
+    if let Err(error) = table.persist(&[DirtyRegionId::EVERYTHING]) {
+        tracing::error!(%error, "cannot record that the copies may differ");
+    }
+    record_unreplicated(settings, bare, table);
+}
+
+/// Records that a directory holds changes that exist only on this node. If the node becomes
+/// secondary next, its resync quarantines the files that it replaces there.
+pub(in crate::storage::volume) fn record_unreplicated(
+    settings: &VolumeSettings,
+    dir: &Path,
+    table: &DirtySet,
+) {
     let records = QuarantineRecords::at(&settings.state_dir);
     let mut replicated = scope_before(&records, table, &scopes(settings));
-    replicated.retain(|scope| scope.dir != bare);
-    let marked = table.persist(&[DirtyRegionId::EVERYTHING]).map_err(io::Error::other);
-    if let Err(error) = marked.and(records.write(SCOPE, &replicated)) {
-        tracing::error!(%error, "cannot record that the copies may differ");
+    replicated.retain(|scope| scope.dir != dir);
+    if let Err(error) = records.write(SCOPE, &replicated) {
+        tracing::error!(%error, "cannot record that the next resync must quarantine files");
     }
 }
 

@@ -115,6 +115,39 @@ fn an_existing_container_writes_through_the_source_mount_and_cannot_write_on_the
     assert!(second.run(&format!("echo bare >{target}/bare")));
 }
 
+/// Returns a pair in sync, just after a process has overwritten `f` on one node.
+fn just_written_on(node: fn(&Pair) -> &TestVolume) -> Pair {
+    let (mut pair, mut shell) = (detecting_pair(), Shell::start("sh", &[]));
+    write_synced(&pair.source.path("f"), b"old\n");
+    shell.keep(&format!("cd {}", node(&pair).dir.display()));
+    begin(&mut pair);
+    shell.keep("echo stray >f");
+    pair
+}
+
+#[test]
+fn a_target_that_was_written_a_moment_ago_does_not_take_over() {
+    need::root();
+    let outcome = just_written_on(|pair| &pair.target).target.ask(VolumeRequest::Settle);
+    assert!(matches!(outcome, Outcome::Failed(_)), "{outcome:?}");
+}
+
+#[test]
+fn a_write_that_a_switchover_leaves_behind_is_quarantined() {
+    need::root();
+    let mut pair = just_written_on(|pair| &pair.source);
+    pair.source.ask_ok(VolumeRequest::Fence);
+    pair.source.ask_ok(VolumeRequest::Close { clean: true });
+    pair.swap_roles();
+    pair.serve();
+    pair.admit(false);
+    pair.follow();
+    pair.in_sync();
+    let search =
+        Command::new("grep").args(["-rq", "stray"]).arg(pair.target.path(".havre")).status();
+    assert!(search.expect("it runs").success());
+}
+
 /// Waits for a warning that contains `name`.
 #[track_caller]
 fn named(node: &mut TestVolume, name: &str) {
