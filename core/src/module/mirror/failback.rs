@@ -29,7 +29,7 @@ use crate::{
         runner::ModuleKind,
     },
     mutant::{self, Mutant},
-    status::{Phase, State, StateReason},
+    status::{Phase, State, StateReason, WaitReason},
     time::Instant,
 };
 
@@ -262,14 +262,21 @@ impl Mirror {
                 self.start(now, RequestedRole::None, Actor::Automatic, out);
             }
             MirrorMode::FailingBack { link } if idle => {
-                let moved = self.resync_advanced_at().unwrap_or(failback.since).max(failback.since);
+                // Each attempt to resynchronise a full disk may look like progress.
+                let has_room =
+                    self.summary().and_then(|it| it.fitness).is_none_or(|it| it.has_room);
+                let moved = self.resync_advanced_at().filter(|_| has_room);
+                let moved = moved.unwrap_or(failback.since).max(failback.since);
+                let is_released = matches!(failback.then, StopGoal::Wait(WaitReason::Rule { .. }))
+                    && self.runner.held.is_none()
+                    && self.dependency.is_none();
                 // If this node will not try the application again, it waits for the resync without
                 // a time limit.
                 let tries_again = failback.then != StopGoal::Stop || self.settings.retries;
                 let stuck = now.since(moved) >= STUCK_LIMIT && tries_again;
                 let is_late = self.is_shut_down && now.since(failback.since) >= SHUTDOWN_LIMIT;
                 let is_interrupted = is_late || !self.peer_is_started();
-                if link == SecondaryProgress::InSync || stuck || is_interrupted {
+                if link == SecondaryProgress::InSync || stuck || is_released || is_interrupted {
                     // An interrupted failback stays pending until both nodes are back.
                     let is_owed = is_interrupted && failback.then == StopGoal::Stop;
                     self.hands_back = link == SecondaryProgress::InSync;
