@@ -20,6 +20,9 @@ use crate::{
 /// it needs up to 5 s for a full disk, and up to 13 s for a silent witness.
 const HANDICAP_DELAY: Duration = Duration::from_secs(15);
 
+/// The same, if the secondary may be unable to start the application. Only a try can tell.
+const DOUBTFUL_DELAY: Duration = Duration::from_mins(5);
+
 /// What this node reaches.
 #[derive(Debug, Clone, Copy, Default, serde::Serialize, serde::Deserialize)]
 pub struct NetworkReach {
@@ -75,7 +78,19 @@ impl Mirror {
 
     /// Describes why clients are better served by the peer, if they are.
     pub(super) fn handicap(&self) -> Option<String> {
-        let peer = self.summary()?.fitness.filter(|it| it.can_start && it.has_room)?;
+        self.handicap_beside(self.summary()?.fitness.filter(|it| it.can_start)?)
+    }
+
+    /// Describes a handicap that is bad enough to try a peer on which a start has failed.
+    fn grave_handicap(&self) -> Option<String> {
+        let is_grave = self.clients.seems_cut_off() || self.storage.lack_of_room().is_some();
+        self.handicap_beside(self.summary()?.fitness.filter(|_| is_grave && self.settings.retries)?)
+    }
+
+    fn handicap_beside(&self, peer: ServingFitness) -> Option<String> {
+        if !peer.has_room {
+            return None;
+        }
         if self.clients.seems_cut_off() {
             return Some(CUT_OFF.to_owned());
         }
@@ -96,12 +111,13 @@ impl Mirror {
         let may_move = self.mode == MirrorMode::Primary { link: SecondaryProgress::InSync }
             && self.settings.failover
             && self.summary().is_some_and(|it| it.failover);
-        let Some(handicap) = self.handicap().filter(|_| may_move || self.is_about_to_yield())
-        else {
+        let sure = self.handicap().filter(|_| may_move || self.is_about_to_yield());
+        let delay = if sure.is_some() { HANDICAP_DELAY } else { DOUBTFUL_DELAY };
+        let Some(handicap) = sure.or_else(|| self.grave_handicap().filter(|_| may_move)) else {
             self.handicapped_since = None;
             return;
         };
-        if now >= *self.handicapped_since.get_or_insert(now) + HANDICAP_DELAY {
+        if now >= *self.handicapped_since.get_or_insert(now) + delay {
             let (detector, resources) = ("the comparison of the nodes".to_owned(), vec![handicap]);
             let cause = Cause { detector, rule: None, resources, count: 0, max: 0 };
             let by = Actor::Detected(Box::new(cause));
