@@ -27,6 +27,7 @@ pub use self::{
     advice::Advice,
     site::{ScriptTime, SiteModule, TimeSource},
 };
+pub use crate::direct::rehearsal::{OutageCause, UnavoidableWait};
 use crate::{
     chance::{Chance, DrawPurpose},
     direct::rehearsal::{RehearsalTimes, Rehearsed, rehearse},
@@ -94,6 +95,9 @@ pub struct ForecastRow {
     pub runs_on: Vec<String>,
     /// `None` if the service does not return by itself.
     pub outage: Option<OutageRange>,
+    /// Why it does not return. Only a mirror with a witness has this.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cause: Option<OutageCause>,
     pub loss: DataLoss,
     pub person: PersonNeeded,
     /// Whether this pair is unsafe although each of its faults alone is safe. The plain outages
@@ -214,6 +218,7 @@ fn row(
         strikes: nodes.into_iter().map(|host| module.name_of(host)).collect(),
         runs_on: worst.serving.iter().map(|host| module.name_of(*host)).collect(),
         outage: outages.and_then(range),
+        cause: results.iter().find_map(|it| it.cause),
         loss: loss(worst),
         person: results.iter().map(person).max()?,
         surprising: false,

@@ -4,8 +4,8 @@ use std::{collections::BTreeMap, path::Path, time::Duration};
 
 use havre_core::config::{cluster, module};
 use havre_sim::whatif::{
-    DataLoss, Forecast, ForecastRow, PersonNeeded, ScriptTime, SiteModule, TimeSource, output,
-    single_rows,
+    DataLoss, Forecast, ForecastRow, OutageCause, PersonNeeded, ScriptTime, SiteModule, TimeSource,
+    output, single_rows,
 };
 
 const WITNESS: &str = r#"<witness addr="10.0.0.3"/>"#;
@@ -52,6 +52,7 @@ fn the_outage_follows_from_the_timeouts_and_the_start_time() {
     }
     assert!(rows.iter().all(|row| row.loss == DataLoss::Nothing), "{rows:?}");
     assert_eq!(row(&rows, &["hang"]).outage, None, "no checker notices a hang");
+    assert_eq!(row(&rows, &["hang"]).cause, Some(OutageCause::Avoidable));
 
     let custom = r#"<check><custom ident="c" when="prim" exec="c" action="restart" interval="1"/>
         </check>"#;

@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use havre_core::status::{Phase, State};
 
+pub use super::waits::{OutageCause, UnavoidableWait};
 use crate::{
     direct::{DirectEngine, service::ServiceMeter},
     expect::{Condition, Property},
     net::HostId,
-    plan::{PlanAction, RunPlan},
+    plan::{PlanAction, Policy, RunPlan, Selector},
     run::RunOptions,
 };
 
@@ -32,6 +33,7 @@ pub(crate) struct Rehearsed {
     pub(crate) serving: Vec<HostId>,
     /// `None` if the service does not return while the faults last.
     pub(crate) outage: Option<Duration>,
+    pub(crate) cause: Option<OutageCause>,
     pub(crate) violated: Vec<Property>,
     /// Whether the cluster is protected again after the faults have ended, without any command.
     pub(crate) recovers: bool,
@@ -63,9 +65,15 @@ pub(crate) fn rehearse(
     let outage = is_back.then(|| direct.service.outage(direct.now));
     let nodes = plan.setup.nodes().into_iter();
     let serving = nodes.filter(|host| is_back && direct.serves_clients(*host)).collect();
+    let unable = faults.iter().filter_map(|fault| match fault {
+        PlanAction::Script { who: Selector::Host(host), times: u32::MAX, .. } => Some(*host),
+        _ => None,
+    });
+    let has_witness = plan.setup.farm.is_none() && plan.setup.policy == Policy::Lease;
+    let cause = (has_witness && !is_back).then(|| direct.outage_cause(&Vec::from_iter(unable)));
     direct.end_faults();
     let recovers = direct.wait(times.limit, DirectEngine::is_whole);
-    Some(Rehearsed { serving, outage, violated: direct.finish().violated(), recovers })
+    Some(Rehearsed { serving, outage, cause, violated: direct.finish().violated(), recovers })
 }
 
 impl DirectEngine<'_> {

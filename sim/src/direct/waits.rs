@@ -16,8 +16,9 @@ use crate::{
     oracle::ObservedCluster,
 };
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum UnavoidableWait {
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum UnavoidableWait {
     /// Neither the peer nor the witness can vote, so the peer may be running.
     NoVote,
     /// The peer was allowed to continue alone, and cannot resynchronise this node.
@@ -28,7 +29,30 @@ pub(super) enum UnavoidableWait {
     NotFlushed,
 }
 
+/// Why a mirror's service does not return by itself.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum OutageCause {
+    /// No node is healthy, has all data and is reachable by the clients.
+    NoFitNode,
+    /// A node could serve safely, but Havre does not make it so with this configuration.
+    Avoidable,
+    #[serde(untagged)]
+    Wait(UnavoidableWait),
+}
+
 impl DirectEngine<'_> {
+    /// Explains a lasting outage. The application cannot start on the nodes `unable`.
+    pub(super) fn outage_cause(&self, unable: &[HostId]) -> OutageCause {
+        let fit =
+            HostId::DATA.into_iter().filter(|it| self.could_serve(*it) && !unable.contains(it));
+        match fit.map(|host| self.unavoidable_wait(host)).collect::<Option<Vec<_>>>().as_deref() {
+            None => OutageCause::Avoidable,
+            Some([]) => OutageCause::NoFitNode,
+            Some([wait, ..]) => OutageCause::Wait(*wait),
+        }
+    }
+
     fn is_sound(&self, host: HostId) -> bool {
         self.is_live(host) && self.machines[host.index()].disk.faults == DiskFaults::default()
     }
