@@ -89,6 +89,19 @@ impl ConsoleSite {
         if output.status.success() { Ok(text) } else { Err(text) }
     }
 
+    /// Moves the secondary to node3, whose machine is `third`.
+    fn moves_after_a_pre_copy(&self, third: usize) {
+        let large = self.path("data/large");
+        let mut fill = Command::new("sh");
+        fill.args(["-c", "head -c 2M /dev/urandom >\"$0\""]).arg(large);
+        let filled = self.pair.cluster.spawn(0, &mut fill).and_then(|mut it| it.wait());
+        assert!(filled.expect("sh").success());
+        self.cluster(1, "place demo node1 node3", "").expect("moved");
+        self.protects_on(0, third);
+        let copied = self.pair.bytes_resynchronised(third).expect("a log");
+        assert!(copied < 1 << 20, "the large file did not go ahead: {copied}");
+    }
+
     /// Cuts the power of the primary, and checks that `secondary` takes over with every write.
     fn fails_over(&mut self, primary: usize, secondary: usize, client: Workload, begun: Instant) {
         assert_eq!(
@@ -314,8 +327,7 @@ fn the_command_line_changes_addresses_networks_and_the_witness() {
     site.cluster(0, &format!("add-node node3 {}", third.address), &third.code).expect("added");
     refusal(&site, 0, "remove-node node2", "place demo on other nodes first");
     refusal(&site, 0, "place demo node2 node3", "switch it over to node2 first");
-    site.cluster(1, "place demo node1 node3", "").expect("moved");
-    site.protects_on(0, third.number);
+    site.moves_after_a_pre_copy(third.number);
     site.cluster(third.number, "remove-node node2", "").expect("removed");
     site.cluster(0, "remove-witness", "").expect("removed");
     let witness = site.new_machine("witness2");

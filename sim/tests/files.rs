@@ -111,7 +111,8 @@ fn each_planted_bug_of_the_frozen_copy_is_found_by_a_seed() {
 
 fn check_moves(seeds: u64) {
     let moves = (1..=seeds).map(|seed| {
-        run_with_move(&drawn(seed), seed).unwrap_or_else(|fault| panic!("seed {seed}: {fault}"))
+        run_with_move(&drawn(seed), seed)
+            .unwrap_or_else(|(fault, script)| panic!("seed {seed}: {fault}: {script}"))
     });
     assert!(moves.filter(|it| it.is_short && it.passes > 1).count() as u64 > seeds / 2);
 }

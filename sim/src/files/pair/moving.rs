@@ -35,6 +35,7 @@ struct MovingPair {
     pair: FilePair,
     newcomer: Secondary,
     script: VecDeque<FileStep>,
+    played: Vec<FileStep>,
     replies: VecDeque<ToSource>,
     /// A step of the script follows one in this many steps of a pass.
     rarity: u64,
@@ -42,8 +43,8 @@ struct MovingPair {
     breaks_after: u64,
 }
 
-/// Runs as much of a script as fits into a move.
-pub fn run_with_move(script: &FileScript, seed: u64) -> Result<MoveTally, FileFault> {
+/// Runs as much of a script as fits into a move. A fault comes with the steps that were run.
+pub fn run_with_move(script: &FileScript, seed: u64) -> Result<MoveTally, (FileFault, FileScript)> {
     let options = FileRunOptions { seed, judges_every_step: false, ..Default::default() };
     let mut pair = FilePair::new(BEGINNING.each_ref().map(FileNode::fork), options);
     pair.finish();
@@ -51,18 +52,19 @@ pub fn run_with_move(script: &FileScript, seed: u64) -> Result<MoveTally, FileFa
     let node = if pair.rng.below(3) == 0 { BEGINNING[1].fork() } else { FileNode::new(4_000_000) };
     let (newcomer, rarity) = (Secondary::new(node), 1 + pair.rng.below(8));
     let (script, replies) = (script.0.iter().cloned().collect(), VecDeque::new());
-    let mut moving = MovingPair { pair, newcomer, script, replies, rarity, breaks_after: 0 };
+    let mut moving =
+        MovingPair { pair, newcomer, script, played: Vec::new(), replies, rarity, breaks_after: 0 };
     moving.play_up_to(20);
-    let passes = moving.precopy()?;
+    let passes = moving.precopy().map_err(|fault| (fault, FileScript(moving.played.clone())))?;
     moving.play_up_to(6);
-    let MovingPair { mut pair, newcomer, .. } = moving;
+    let MovingPair { mut pair, newcomer, played, .. } = moving;
     pair.primary.become_standalone();
     pair.exchange();
     pair.secondary = Secondary::new(newcomer.node.after_power_cut(&mut pair.rng));
     let is_short = pair.primary.state().machine.clone().adopt_precopy(NEWCOMER);
     pair.primary.admit_peer(OpId(1), NEWCOMER, true);
     pair.finish();
-    pair.fault.map_or(Ok(MoveTally { passes, is_short }), Err)
+    pair.fault.map_or(Ok(MoveTally { passes, is_short }), |fault| Err((fault, FileScript(played))))
 }
 
 impl MovingPair {
@@ -72,6 +74,7 @@ impl MovingPair {
         self.pair.script.extend(
             (self.pair.rng.below(2) == 0).then_some(FileStep::Event(PairEvent::Checkpoint)),
         );
+        self.played.extend(self.pair.script.iter().filter(|_| self.pair.fault.is_none()).cloned());
         while !self.pair.script.is_empty() && self.pair.fault.is_none() {
             self.pair.play();
             if !self.pair.script.is_empty() || self.pair.rng.below(2) == 0 {
