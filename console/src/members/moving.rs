@@ -14,7 +14,7 @@ use havre_core::{
 };
 use havre_runtime::{
     api::{client::ClientError, routes::RefusedRequest},
-    node::{daemon::precopy::PrecopyOrder, server::on_a_thread},
+    node::{daemon::precopy::PrecopyCommand, server::on_a_thread},
     packages::{ModuleFolders, archive::Package},
     terminal,
 };
@@ -104,7 +104,7 @@ async fn take_step(
         console
             .state::<MembersState>()
             .layouts
-            .precopy(of.id, of.order(&console, step).await?)
+            .precopy(of.id, of.command(&console, step).await?)
             .await
     };
     done.await.map(Json).map_err(|error| conflict(format!("{error:#}")))
@@ -228,15 +228,15 @@ impl MirrorMove {
         self.ask(console, &self.primary, MoveStep::Send).await
     }
 
-    async fn order(&self, console: &Console, step: MoveStep) -> Result<PrecopyOrder> {
+    async fn command(&self, console: &Console, step: MoveStep) -> Result<PrecopyCommand> {
         let cluster = console.membership.config();
         let id_of =
             |name: &str| cluster.node_named(name).with_context(|| format!("{name} is no node"));
         Ok(match step {
-            MoveStep::Send => PrecopyOrder::Send(id_of(&self.newcomer)?),
-            MoveStep::Renew => PrecopyOrder::Renew,
-            MoveStep::Finish => PrecopyOrder::Finish,
-            MoveStep::Cancel => PrecopyOrder::Cancel,
+            MoveStep::Send => PrecopyCommand::Send(id_of(&self.newcomer)?),
+            MoveStep::Renew => PrecopyCommand::Renew,
+            MoveStep::Finish => PrecopyCommand::Finish,
+            MoveStep::Cancel => PrecopyCommand::Cancel,
             MoveStep::Receive => {
                 let Self { module: name, id, primary, newcomer, generation } = self.clone();
                 let (source, zip) =
@@ -248,7 +248,7 @@ impl MirrorMove {
                 let read = move || {
                     anyhow::Ok(folders.preview(&name, id, &Package::read(&zip)?, &layout.0)?)
                 };
-                PrecopyOrder::Receive {
+                PrecopyCommand::Receive {
                     module: Box::new(on_a_thread(read).await?.module),
                     source,
                     generation,

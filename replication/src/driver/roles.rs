@@ -83,7 +83,7 @@ impl<S: SourceDriver, T: TargetDriver, A> DataPathRoles<S, T, A> {
         Outcome::Done
     }
 
-    /// The module knows nothing of a pre-copy, so it treats the local data as a stranger's files.
+    /// The module knows nothing of a pre-copy, so it treats the local data as unknown files.
     fn spare_precopied(&mut self, request: &mut VolumeRequest) {
         match (request, &self.role) {
             (VolumeRequest::Follow { quarantine_as, full, .. }, _) if self.is_precopied => {

@@ -401,8 +401,8 @@ async fn attend<P: Platform>(
                         };
                         drop(reply.send(switched));
                     }
-                    MembersRequest::Precopy(module, order, reply) => {
-                        drop(reply.send(live.precopy(module, order).await));
+                    MembersRequest::Precopy(module, command, reply) => {
+                        drop(reply.send(live.precopy(module, command).await));
                     }
                 },
                 module = live.next_abandoned() => drop(live.end_incoming(module).await),

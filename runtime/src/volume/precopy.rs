@@ -33,6 +33,7 @@ const CONNECT_LIMIT: Duration = Duration::from_secs(30);
 /// The longest wait before a pass looks at its timeouts, and at whether it was cancelled.
 const WAIT_MAX: Duration = Duration::from_millis(50);
 
+type PassResult = Result<(), ReplicationError>;
 type GreetedConnection = (StreamConnection, StreamHello);
 /// The state of a pass. The pass is cancelled when its owner drops this value.
 type SharedReport = Arc<Mutex<PassReport>>;
@@ -75,7 +76,7 @@ impl PrecopyThread {
         &mut self,
         listener: &mut TargetConnection,
         certificate_name: &str,
-        pass: impl FnOnce(PassConnection, StreamHello) -> Result<(), ReplicationError> + Send + 'static,
+        pass: impl FnOnce(PassConnection, StreamHello) -> PassResult + Send + 'static,
     ) {
         let (sender, connections) = sync_channel(1);
         let name = ServerName::try_from(certificate_name.to_owned()).ok();

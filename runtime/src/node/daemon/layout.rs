@@ -27,7 +27,7 @@ use havre_core::{
 };
 use tokio::sync::{mpsc, oneshot, watch};
 
-use super::precopy::PrecopyOrder;
+use super::precopy::PrecopyCommand;
 use crate::{
     events::{
         log::{LogEntry, NODE_LOG},
@@ -55,7 +55,7 @@ const WAITING_MAX: usize = 64;
 pub(super) enum MembersRequest {
     /// Use the membership that is on the disk.
     Switch(oneshot::Sender<anyhow::Result<()>>),
-    Precopy(ModuleId, PrecopyOrder, oneshot::Sender<anyhow::Result<Option<PrecopyProgress>>>),
+    Precopy(ModuleId, PrecopyCommand, oneshot::Sender<anyhow::Result<Option<PrecopyProgress>>>),
 }
 
 /// This node's knowledge of the cluster's layout.
@@ -96,10 +96,12 @@ impl LayoutDesk {
     pub async fn precopy(
         &self,
         module: ModuleId,
-        order: PrecopyOrder,
+        command: PrecopyCommand,
     ) -> anyhow::Result<Option<PrecopyProgress>> {
         let (reply, replied) = oneshot::channel();
-        self.requests.send(MembersRequest::Precopy(module, order, reply)).map_err(|_| AgentGone)?;
+        self.requests
+            .send(MembersRequest::Precopy(module, command, reply))
+            .map_err(|_| AgentGone)?;
         replied.await.map_err(|_| AgentGone)?
     }
 

@@ -20,7 +20,7 @@ use crate::{node::os::Os, packages::InstalledModule};
 const REPLY_LIMIT: Duration = Duration::from_secs(15);
 
 #[derive(Debug)]
-pub enum PrecopyOrder {
+pub enum PrecopyCommand {
     /// On the primary: begin or continue to send to this node.
     Send(NodeId),
     /// On the next secondary: receive this module from the primary.
@@ -44,14 +44,14 @@ pub(super) struct IncomingModule {
 }
 
 impl<O: Os> RunningModules<O> {
-    /// Carries out an order. Only the primary reports the progress.
+    /// Carries out a command. Only the primary reports the progress.
     pub(super) async fn precopy(
         &mut self,
         id: ModuleId,
-        order: PrecopyOrder,
+        command: PrecopyCommand,
     ) -> Result<Option<PrecopyProgress>> {
-        match order {
-            PrecopyOrder::Send(node) => {
+        match command {
+            PrecopyCommand::Send(node) => {
                 let name = self.membership.stream_security()?.name_of(node);
                 let certificate_name = name.context("the node is unknown")?.to_str().into_owned();
                 let request = PrecopyRequest::Continue { node, certificate_name };
@@ -61,22 +61,22 @@ impl<O: Os> RunningModules<O> {
                     return Ok(Some(it));
                 }
             }
-            PrecopyOrder::Receive { module, source, generation } => {
+            PrecopyCommand::Receive { module, source, generation } => {
                 self.receive(*module, source, generation).await?
             }
-            PrecopyOrder::Renew | PrecopyOrder::Finish => {
+            PrecopyCommand::Renew | PrecopyCommand::Finish => {
                 let incoming = self.incoming.get_mut(&id).filter(|it| !it.is_finished);
                 let incoming = incoming.context("the node has stopped receiving the copy")?;
                 incoming.until = Instant::now() + PRECOPY_LEASE;
-                incoming.is_finished = matches!(order, PrecopyOrder::Finish);
+                incoming.is_finished = matches!(command, PrecopyCommand::Finish);
                 if incoming.is_finished {
                     self.close(id).await.inspect_err(|_| drop(self.incoming.remove(&id)))?;
                 }
             }
-            PrecopyOrder::Cancel if self.modules.contains_key(&id) => {
+            PrecopyCommand::Cancel if self.modules.contains_key(&id) => {
                 self.volume(id, VolumeRequest::Precopy(PrecopyRequest::Cancel)).await?;
             }
-            PrecopyOrder::Cancel => drop(self.end_incoming(id).await),
+            PrecopyCommand::Cancel => drop(self.end_incoming(id).await),
         }
         Ok(None)
     }
