@@ -102,6 +102,11 @@ impl BoundFiles {
         self.names += 1;
     }
 
+    /// Records that a nameless file has got a name, under which it can be bound again.
+    pub(super) fn named(&mut self, id: FileId) {
+        self.files.entry(id).and_modify(|binding| binding.last = Some(self.clock));
+    }
+
     /// Records that `id` is used by a change that is being sent.
     pub(super) fn used(&mut self, id: FileId) {
         self.clock += 1;

@@ -241,6 +241,11 @@ impl ChangeEncoder {
                     self.bound.keep(*id);
                 }
             }
+            if let ReplicatedChange::LinkOpen { id, .. } = &change
+                && self.temporaries.remove(id)
+            {
+                self.bound.named(*id);
+            }
             for id in change.ids().into_iter().flatten() {
                 self.bound.used(id);
             }
