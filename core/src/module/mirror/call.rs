@@ -20,7 +20,8 @@ impl Mirror {
         let (state, _) = self.shown();
         ModuleFacts {
             classes: self.classes(),
-            running: !matches!(state, State::Stop | State::Wait),
+            // The checks release only a waiting module from its rule.
+            running: !matches!(state, State::Stop | State::Wait) && !self.offers_data_under_rule(),
             stage: self.retry_stage(),
             refused: self.mode.refused(),
             disk_stalls: self.disk_stalls(),

@@ -249,6 +249,15 @@ impl Mirror {
         }
     }
 
+    /// Returns whether this node serves its data only, because a rule holds its application back.
+    pub(super) fn offers_data_under_rule(&self) -> bool {
+        matches!(self.mode, MirrorMode::Promoting { .. } | MirrorMode::FailingBack { .. })
+            && matches!(
+                self.failback,
+                Some(Failback { then: StopGoal::Wait(WaitReason::Rule { .. }), .. })
+            )
+    }
+
     /// Starts, ends or cancels the failback, depending on the current state. This function is
     /// called after every input and every timeout.
     pub(super) fn pursue_failback(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
@@ -267,7 +276,7 @@ impl Mirror {
                     self.summary().and_then(|it| it.fitness).is_none_or(|it| it.has_room);
                 let moved = self.resync_advanced_at().filter(|_| has_room);
                 let moved = moved.unwrap_or(failback.since).max(failback.since);
-                let is_released = matches!(failback.then, StopGoal::Wait(WaitReason::Rule { .. }))
+                let is_released = self.offers_data_under_rule()
                     && self.runner.held.is_none()
                     && self.dependency.is_none();
                 // If this node will not try the application again, it waits for the resync without
