@@ -178,7 +178,7 @@ impl Mirror {
             MirrorMode::Promoting { .. }
             | MirrorMode::Primary { .. }
             | MirrorMode::Restarting { .. }
-                if lost && self.has_successor() =>
+                if lost && (self.has_successor() || self.may_have_silent_successor()) =>
             {
                 self.fence_to(now, StopGoal::Wait(reason), out);
             }
@@ -271,15 +271,23 @@ impl Mirror {
         }
     }
 
-    /// Returns whether the peer holds every acknowledged write and would take over now.
-    pub(super) fn has_successor(&self) -> bool {
-        let not_outdated = match self.link() {
+    fn is_peer_current(&self) -> bool {
+        match self.link() {
             Some(SecondaryProgress::InSync) => true,
             Some(SecondaryProgress::PeerLost) => self.proof.is_some() || self.idle_until.is_some(),
             _ => false,
-        };
+        }
+    }
+
+    /// Returns whether a silent peer may be alive, and waiting for the lease that this node holds.
+    fn may_have_silent_successor(&self) -> bool {
+        !self.peer.alive && self.is_peer_current() && self.reach.witness && self.settings.failover
+    }
+
+    /// Returns whether the peer holds every acknowledged write and would take over now.
+    pub(super) fn has_successor(&self) -> bool {
         let own = &self.runner.record_writer.durable().lineage;
-        not_outdated
+        self.is_peer_current()
             && self.peer_is_available()
             && self.summary().is_some_and(|summary| {
                 summary.failover
