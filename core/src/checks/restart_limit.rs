@@ -25,8 +25,8 @@ use crate::{
 
 /// The delay before an automatic start doubles up to this value.
 const RETRY_PAUSE_MAX: Duration = Duration::from_mins(10);
-/// A node that has given up becomes secondary as soon as its peer serves. If it has given up
-/// before, the peer must serve for this long, so an application that fails everywhere gets a pause.
+/// A node that has given up rejoins early, as secondary, if its peer has served for this long. An
+/// application that fails sooner on both nodes gets the whole delay.
 const REJOIN_DELAY: Duration = Duration::from_secs(30);
 
 /// The state of the module, as far as its automatic start depends on it.
@@ -213,7 +213,6 @@ impl RestartLimit {
             _ if self.ended_by.is_some() => None,
             RetryStage::Changing | RetryStage::HasRole => None,
             RetryStage::Stopped => self.retry_at.map(|at| at.max(self.stage_since)),
-            RetryStage::Replaced if self.retries == 0 => self.retry_at.and(Some(self.stage_since)),
             RetryStage::Replaced => {
                 self.retry_at.map(|at| at.clamp(self.stage_since, self.stage_since + REJOIN_DELAY))
             }
@@ -379,14 +378,6 @@ mod tests {
             "the count is kept"
         );
         assert_eq!(restart_limit.detected(at(60 * 24)), RestartLimitOutcome::Go);
-    }
-
-    #[test]
-    fn a_node_that_gives_up_for_the_first_time_follows_its_peer_at_once() {
-        let mut restart_limit = fresh(Some(Duration::from_mins(5)));
-        restart_limit.give_up(at(0));
-        restart_limit.enter(at(1), RetryStage::Replaced);
-        assert!(restart_limit.retry(at(1)));
     }
 
     #[test]
