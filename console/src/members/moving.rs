@@ -211,6 +211,8 @@ impl MirrorMove {
                     let (module, error) = (&self.module, format!("{error:#}"));
                     tracing::warn!(module, error, "the copy for a move is tried again");
                     failures += 1;
+                    // A failed data path never connects again, so let the next poll open a new one.
+                    let _ = self.ask(console, &self.newcomer, MoveStep::Cancel).await;
                     tokio::time::sleep(FAILURE_PAUSE).await;
                 }
             }

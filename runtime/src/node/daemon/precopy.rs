@@ -18,6 +18,8 @@ use crate::{node::os::Os, packages::InstalledModule};
 
 /// The time limit for a data path's reply. It is below the timeout of the API's client.
 const REPLY_LIMIT: Duration = Duration::from_secs(15);
+/// The directories are released if a running copy has not been renewed for this long.
+const RENEWAL_LIMIT: Duration = Duration::from_secs(45);
 
 #[derive(Debug)]
 pub enum PrecopyCommand {
@@ -67,9 +69,10 @@ impl<O: Os> RunningModules<O> {
             PrecopyCommand::Renew | PrecopyCommand::Finish => {
                 let incoming = self.incoming.get_mut(&id).filter(|it| !it.is_finished);
                 let incoming = incoming.context("the node has stopped receiving the copy")?;
-                incoming.until = Instant::now() + PRECOPY_LEASE;
+                incoming.until = Instant::now() + RENEWAL_LIMIT;
                 incoming.is_finished = matches!(command, PrecopyCommand::Finish);
                 if incoming.is_finished {
+                    incoming.until = Instant::now() + PRECOPY_LEASE;
                     self.close(id).await.inspect_err(|_| drop(self.incoming.remove(&id)))?;
                 }
             }
@@ -93,7 +96,7 @@ impl<O: Os> RunningModules<O> {
         // No script may run before the module is installed.
         module.config.user = None;
         self.os.install(&module).await?;
-        let until = Instant::now() + PRECOPY_LEASE;
+        let until = Instant::now() + RENEWAL_LIMIT;
         self.incoming.insert(id, IncomingModule { name: module.name, is_finished: false, until });
         self.volume(id, VolumeRequest::Prepare).await?;
         let (quarantine_as, full) = (Some(generation), true);
