@@ -209,9 +209,11 @@ async fn change(
     l: Language,
     request: MembersChange,
 ) -> anyhow::Result<()> {
-    moving::make_way(console, &request.edit)
-        .await
-        .map_err(|why| anyhow::Error::msg(words::unchanged(l, why)))?;
+    let is_done = moving::make_way(console, &request.edit).await;
+    if is_done.map_err(|why| anyhow::Error::msg(words::unchanged(l, why)))? {
+        console.note(&caller, "cancel a move", "done");
+        return Ok(());
+    }
     let mut pending = console.state::<MembersState>().pending_move.subscribe();
     console.state::<MembersState>().move_failure.send_replace(None);
     let console = Arc::clone(console);

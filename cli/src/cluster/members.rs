@@ -162,6 +162,9 @@ async fn execute(client: &AdminClient, command: MembersCommand) -> Result<ExitCo
     let code = edit.invites_a_machine().then(read_code).transpose()?;
     let change = MembersChange { edit, code, also_remove };
     let committed = follow_move(client, client.post(PATH, &change).await?).await?;
+    if committed.revision == before.revision {
+        return say("the move is cancelled").map(|()| ExitCode::SUCCESS);
+    }
     say(format!(
         "membership change {} is committed; the members are applying it",
         committed.revision
@@ -275,6 +278,9 @@ fn show(members: &ClusterMembers) -> Result<()> {
         };
         let addresses: Vec<String> = member.addresses.iter().map(named).collect();
         let stage = match member.stage {
+            _ if members.pending_move.as_ref().is_some_and(|it| it.node == member.name) => {
+                ", is receiving a copy"
+            }
             LayoutStage::Applied => "",
             LayoutStage::Stored | LayoutStage::Parted => ", is applying the change",
             LayoutStage::Unknown => ", has not confirmed the change",

@@ -20,10 +20,10 @@ use havre_runtime::{
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use tokio::sync::watch;
+use tokio::{sync::watch, time::timeout};
 
 use super::{
-    MembersState,
+    ALIVE_WITHIN, MembersState,
     adoption::{conflict, fetch_package},
 };
 use crate::{
@@ -32,6 +32,7 @@ use crate::{
 };
 
 const PATH: &str = "/api/v1/members/precopy";
+const CANCEL: &str = "/api/v1/members/precopy/cancel";
 const POLL_PERIOD: Duration = Duration::from_millis(250);
 /// The copy is given up after this many failures. Each is followed by a pause.
 const FAILURES_MAX: u32 = 3;
@@ -94,6 +95,11 @@ struct MoveRequest {
 pub(super) fn routes(table: &mut RouteTable) {
     let step = ApiOperation::post(PATH, "A step of the copy before a move, for the other nodes.");
     table.api(step.takes::<MoveRequest>().answers::<Option<PrecopyProgress>>(), post(take_step));
+    let cancel = ApiOperation::post(CANCEL, "Cancels a module's move, for the other nodes.");
+    let handler = post(async |State(console): ConsoleState, Json(module): Json<String>| {
+        Json(cancel_here(&console, &module))
+    });
+    table.api(cancel.takes::<String>().answers::<bool>(), handler);
 }
 
 async fn take_step(
@@ -110,18 +116,34 @@ async fn take_step(
     done.await.map(Json).map_err(|error| conflict(format!("{error:#}")))
 }
 
-/// Cancels the pending move if `edit` places its module again, and refuses any other change.
-pub(super) async fn make_way(console: &Console, edit: &LayoutEdit) -> Result<()> {
-    let pending = &console.state::<MembersState>().pending_move;
-    let Some(PendingMove { module, node, .. }) = pending.borrow().clone() else { return Ok(()) };
-    ensure!(
-        matches!(edit, LayoutEdit::Place { module: placed, .. } if *placed == module),
+/// Returns whether a move of this module was pending on this node.
+fn cancel_here(console: &Console, module: &str) -> bool {
+    console.state::<MembersState>().pending_move.send_if_modified(|pending| {
+        pending.as_mut().filter(|it| it.module == module).map(|it| it.is_cancelled = true).is_some()
+    })
+}
+
+/// Cancels a pending move if `edit` places its module again, and refuses any other change. Returns
+/// whether that cancellation is all that `edit` asks for.
+pub(super) async fn make_way(console: &Console, edit: &LayoutEdit) -> Result<bool> {
+    let mut is_done = false;
+    if let LayoutEdit::Place { module, nodes } = edit {
+        for node in console.nodes() {
+            let reply = timeout(ALIVE_WITHIN, console.client(node).post(CANCEL, module)).await;
+            is_done |= matches!(reply, Ok(Ok(true)));
+        }
+        let present = console.membership.config().seen_by(Some(module)).node_names();
+        is_done &= nodes.len() == present.len() && present.iter().all(|it| nodes.contains(it));
+    }
+    let mut pending = console.state::<MembersState>().pending_move.subscribe();
+    let left = pending.wait_for(|it| it.as_ref().is_none_or(|it| !it.is_cancelled)).await?.clone();
+    let Some(PendingMove { module, node, .. }) = left.filter(|_| !is_done) else {
+        return Ok(is_done);
+    };
+    bail!(
         "{module} is being copied to {node}; wait, or cancel that move by placing {module} on its \
          present nodes"
-    );
-    pending.send_modify(|it| it.iter_mut().for_each(|it| it.is_cancelled = true));
-    pending.subscribe().wait_for(|it| it.as_ref().is_none_or(|it| !it.is_cancelled)).await?;
-    Ok(())
+    )
 }
 
 /// Fills the new node among `nodes`. Does nothing if the mirror has no protection to keep, or if
