@@ -90,8 +90,8 @@ pub fn run(
 ) -> Result<ScenarioOutcome> {
     let steps = plan.steps.iter();
     let steps = steps.filter_map(|step| Some(not_possible(step, actions::obstacle(&step.action)?)));
-    let is_simulated = plan.setup.modules > 1 || plan.setup.files.is_some();
-    let simulated = is_simulated.then(|| "only the simulator has `count` and `files`".to_owned());
+    let why = "only the simulator has `count`, `files`, `replicated` and `new_machines`";
+    let simulated = plan.setup.needs_simulator().then(|| why.to_owned());
     let skipped =
         Vec::from_iter(farm::too_large(&plan.setup).into_iter().chain(simulated).chain(steps));
     if let Some(why) = skipped.first() {

@@ -11,7 +11,7 @@ use std::time::Duration;
 use havre_core::{
     checks::checker::CheckerSettings,
     effect::{ModuleRecord, VolumeRequest},
-    ids::ModuleId,
+    ids::{ModuleId, NodeId},
     members::BucketSet,
     rng::mix,
     status::ModuleStatus,
@@ -46,6 +46,7 @@ mod further;
 pub mod guided;
 pub(crate) mod hosted;
 mod machine;
+mod members;
 mod node;
 mod os;
 mod queue;
@@ -84,6 +85,7 @@ struct DirectEngine<'p> {
     events: u64,
     hash: u64,
     machines: Vec<SimulatedMachine>,
+    roster: members::Roster,
     net: Network,
     streams: Streams<VolumeFrame>,
     /// The oracle, which checks the invariants. The field is `None` while the oracle observes a
@@ -117,7 +119,8 @@ impl<'p> DirectEngine<'p> {
         let everybody = setup.everybody();
         // A mirror needs machines only for its two nodes and the witness, because the router and
         // the client run no daemon.
-        let machines = if setup.farm.is_some() { &everybody[..] } else { &everybody[..3] };
+        let has_more = setup.farm.is_some() || setup.new_machines.is_some();
+        let machines = if has_more { &everybody[..] } else { &everybody[..3] };
         let machines = machines
             .iter()
             .map(|id| SimulatedMachine::new(seed, *id, setup.disk, setup.drift_of(*id)))
@@ -131,6 +134,7 @@ impl<'p> DirectEngine<'p> {
             events: 0,
             hash: seed,
             machines,
+            roster: members::Roster::default(),
             net: Network::new(seed, setup.weather, everybody.len()),
             streams: Streams::new(seed),
             oracle: Some(Box::new(Oracle::new(setup, &plan.expect.judged()))),
@@ -151,7 +155,9 @@ impl<'p> DirectEngine<'p> {
     fn run(mut self) -> RunReport {
         self.trials = trial::VerdictTrials::of(self.plan);
         self.timely = timely::TimelyVerdict::of(self.plan);
-        let mut abandonments = abandonment::Abandonments::of(self.plan);
+        // The table of unavoidable waits does not cover membership changes.
+        let mut abandonments = abandonment::Abandonments::of(self.plan)
+            .filter(|_| self.plan.setup.new_machines.is_none());
         self.begin();
         while !self.ended && self.step() {
             self.check_verdict_timeliness();
@@ -163,6 +169,7 @@ impl<'p> DirectEngine<'p> {
     }
 
     fn begin(&mut self) {
+        self.begin_members();
         for host in self.plan.setup.daemons() {
             self.daemon_starts(host);
         }
@@ -200,7 +207,6 @@ impl<'p> DirectEngine<'p> {
             SimulatedEvent::Turn { host, run } => self.turn(host, run),
             SimulatedEvent::Datagram { net, from, to, message } => {
                 if self.net.arrives(net, from, to) {
-                    let from = machine::node_of(from);
                     self.works(to, MachineInput::Datagram { net, from, message });
                 }
             }
@@ -229,6 +235,7 @@ impl<'p> DirectEngine<'p> {
             SimulatedEvent::Watchdog { host, until } => self.watchdog_acts(host, until),
             SimulatedEvent::StartIfStopped(host) => self.start_if_stopped(host),
             SimulatedEvent::ChooseIfDiverged => self.choose_if_diverged(),
+            SimulatedEvent::MembersTurn => self.members_turn(),
             SimulatedEvent::FarmClients => self.farm_clients(),
             SimulatedEvent::FarmPackets => self.farm_packets(),
             SimulatedEvent::FarmLooks(host) => self.report_connections(host),
@@ -329,6 +336,7 @@ impl<'p> DirectEngine<'p> {
             MachineInput::CommandBy(command) => self.command_by(host, command),
             MachineInput::Command(command) => self.command(host, command),
             MachineInput::FurtherCommand(of, command) => self.command_further(host, of, command),
+            MachineInput::Layout(input) => self.layout_input(host, input),
             MachineInput::Reinstall => self.reinstall(host),
             MachineInput::Hosted(inbound) => self.inbound(host, inbound),
         }
@@ -423,7 +431,20 @@ impl ObservedCluster for DirectEngine<'_> {
             return self.hosted_status(host)?.modules.into_iter().next();
         }
         let now = machine.clock.local(self.now);
-        machine.node()?.node.status(now).modules.into_iter().next()
+        machine.node()?.node.status(now).modules.into_iter().find(|it| it.module == MODULE)
+    }
+
+    fn pair(&self) -> [HostId; 2] {
+        if self.roster.is_fixed() {
+            return HostId::DATA;
+        }
+        let mut nodes = self.primary().into_iter().chain(self.members());
+        let pair = nodes.find_map(|host| Some((host, self.roster.peer_of(host)?)));
+        pair.map_or(HostId::DATA, |(one, other)| [one.min(other), one.max(other)])
+    }
+
+    fn witness_of(&self, host: HostId) -> Option<HostId> {
+        self.roster.known_to(host, NodeId::WITNESS)
     }
 
     fn taken(&self, host: HostId) -> BucketSet {
@@ -438,10 +459,6 @@ impl ObservedCluster for DirectEngine<'_> {
         let bytes = self.machines[host.index()].disk.peek_file(&node::record_name(MODULE))?;
         serde_json::from_slice(bytes).ok()
     }
-}
-
-const fn is_witness(host: HostId) -> bool {
-    host.0 == HostId::W.0
 }
 
 impl DirectEngine<'_> {

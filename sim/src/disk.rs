@@ -279,6 +279,13 @@ impl SimDisk {
         self.records.perform(DiskOp::SyncNames, self.faults.lying_flush);
     }
 
+    /// Removes files at once, and durably.
+    pub fn remove_files(&mut self, names: impl IntoIterator<Item = String>) {
+        for op in names.into_iter().map(DiskOp::RemoveFile).chain([DiskOp::SyncNames]) {
+            self.records.perform(op, false);
+        }
+    }
+
     /// Simulates a power cut. Each write that is not durable is lost, kept or torn, independently
     /// of the other writes.
     pub fn power_cut(&mut self) -> PowerCutResult {

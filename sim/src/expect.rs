@@ -38,10 +38,11 @@ pub enum Property {
     HealthyServes,
     NoPanic,
     ComesBack,
+    ChangesKept,
 }
 
 impl Property {
-    pub const ALL: [Self; 23] = [
+    pub const ALL: [Self; 24] = [
         Self::OnePrimary,
         Self::OneAddress,
         Self::AckedSurvive,
@@ -65,6 +66,7 @@ impl Property {
         Self::HealthyServes,
         Self::NoPanic,
         Self::ComesBack,
+        Self::ChangesKept,
     ];
 
     /// Returns the property's name in scenarios and reports.
@@ -93,6 +95,7 @@ impl Property {
             Self::HealthyServes => "healthy-serves",
             Self::NoPanic => "no-panic",
             Self::ComesBack => "comes-back",
+            Self::ChangesKept => "changes-kept",
         }
     }
 
@@ -142,6 +145,7 @@ impl Property {
                 "If one node is faulty, the healthy node serves in time without an operator."
             }
             Self::NoPanic => "The code under test does not panic.",
+            Self::ChangesKept => "No membership change overwrites another committed change.",
             Self::ComesBack => {
                 "A healthy node with all data serves, unless its wait is unavoidable."
             }
@@ -252,6 +256,8 @@ pub enum Condition {
     CopiesIdentical,
     /// One node is PRIM Ready, the other SECOND Ready.
     InSync,
+    /// Every member has completed the newest membership change.
+    MembersAgree,
     /// This node waits for this reason.
     Waits(Selector, WaitWord),
     /// This node refused the last command.
@@ -347,6 +353,8 @@ impl Selector {
             Self::Primary => "primary",
             Self::Secondary => "secondary",
             Self::SyncTarget => "sync-target",
+            Self::Spare => "spare",
+            Self::CurrentWitness => "current-witness",
             Self::Others => "others",
             Self::Nodes => "nodes",
             Self::All => "all",
@@ -366,6 +374,8 @@ impl FromStr for Selector {
             "primary" => Self::Primary,
             "secondary" => Self::Secondary,
             "sync-target" => Self::SyncTarget,
+            "spare" => Self::Spare,
+            "current-witness" => Self::CurrentWitness,
             "others" => Self::Others,
             "nodes" => Self::Nodes,
             "all" => Self::All,
@@ -382,7 +392,8 @@ impl FromStr for Selector {
                 }
                 return Err(SyntaxError::Invalid(format!(
                     "unknown host `{other}`; known: a, b, n3 to n32, w (witness), r (router), \
-                     c (client), primary, secondary, sync-target, others, nodes, all"
+                     c (client), primary, secondary, sync-target, spare, current-witness, \
+                     others, nodes, all"
                 )));
             }
         })
@@ -411,6 +422,7 @@ impl fmt::Display for Condition {
             Self::HoldsAddress(who) => write!(f, "{} holds address", who.name()),
             Self::CopiesIdentical => f.write_str("copies identical"),
             Self::InSync => f.write_str("in sync"),
+            Self::MembersAgree => f.write_str("members agree"),
             Self::Waits(who, word) => write!(f, "{} waits {}", who.name(), word.name()),
             Self::Refused(who) => write!(f, "{} refused", who.name()),
             Self::WriteRefused(who) => write!(f, "{} write refused", who.name()),
@@ -434,6 +446,7 @@ impl FromStr for Condition {
             ["both", "serve"] => return Ok(Self::BothServe),
             ["copies", "identical"] => return Ok(Self::CopiesIdentical),
             ["in", "sync"] => return Ok(Self::InSync),
+            ["members", "agree"] => return Ok(Self::MembersAgree),
             ["shares", "whole"] => return Ok(Self::SharesWhole),
             ["shares", "even"] => return Ok(Self::SharesEven),
             _ => {}

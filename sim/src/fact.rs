@@ -7,6 +7,7 @@ use std::fmt;
 use havre_core::{
     effect::{ModuleCommand, ModuleRecord, ScriptName, VolumeEvent, VolumeRequest, WitnessRecord},
     event::{Event, EventKind},
+    reconfiguration::LayoutRecord,
 };
 
 use crate::{
@@ -68,7 +69,11 @@ pub enum Fact {
     /// Something that a checker monitors on this host now works (`true`) or fails (`false`).
     Subject(HostId, String, bool),
     /// The witness's record is durable.
-    WitnessRecorded(WitnessRecord),
+    WitnessRecorded(HostId, WitnessRecord),
+    /// A node has committed the membership change with this revision.
+    LayoutCommitted(HostId, u64),
+    /// A member's progress with a membership change is durable.
+    LayoutRecorded(HostId, Box<LayoutRecord>),
     /// The application wrote to a block. The numbers are the block and the write's tag. The write
     /// is not acknowledged yet.
     Submitted(HostId, u64, u64),
@@ -102,6 +107,7 @@ impl Fact {
             Self::Acked(..) => Trigger::Ack,
             Self::Submitted(..) => Trigger::Write,
             Self::Recorded(..) => Trigger::Record,
+            Self::LayoutRecorded(..) => Trigger::Layout,
             Self::ScriptBegan(_, ScriptName::StopPrim, _) => Trigger::StopScript,
             Self::VolumeCommanded(_, VolumeRequest::Follow { .. }) => Trigger::ResyncStarts,
             Self::VolumeCommanded(_, VolumeRequest::Standalone { .. }) => Trigger::Standalone,
@@ -134,6 +140,9 @@ impl Fact {
             | Self::VolumeCommanded(h, _)
             | Self::VolumeTold(h, _)
             | Self::Recorded(h, _)
+            | Self::WitnessRecorded(h, _)
+            | Self::LayoutCommitted(h, _)
+            | Self::LayoutRecorded(h, _)
             | Self::ChecksRecorded(h)
             | Self::ChecksNotRecorded(h)
             | Self::Subject(h, ..)
@@ -144,7 +153,6 @@ impl Fact {
             | Self::Reset(_, _, h)
             | Self::Lost(_, h)
             | Self::Read(h, ..) => Some(*h),
-            Self::WitnessRecorded(_) => Some(HostId::W),
             Self::Taken(_, hosts) => hosts.first().copied(),
             Self::Step { .. } | Self::Calm => None,
         }
@@ -185,7 +193,8 @@ impl Fact {
             Self::Recorded(..)
             | Self::ChecksRecorded(_)
             | Self::ChecksNotRecorded(_)
-            | Self::WitnessRecorded(_) => "record",
+            | Self::WitnessRecorded(..) => "record",
+            Self::LayoutCommitted(..) | Self::LayoutRecorded(..) => "members",
             Self::Submitted(..) => "write",
             Self::Acked(..) => "ack",
             Self::Read(..) => "read",
@@ -195,6 +204,12 @@ impl Fact {
             Self::Calm => "calm",
         }
     }
+}
+
+fn write_layout(f: &mut fmt::Formatter<'_>, record: &LayoutRecord) -> fmt::Result {
+    let LayoutRecord { applied, has_parted, is_settled, .. } = record;
+    let [applied, newest] = [applied, record.newest()].map(|layout| layout.id().revision);
+    write!(f, "durable: layout {applied} of {newest} parted={has_parted} settled={is_settled}")
 }
 
 impl fmt::Display for Fact {
@@ -238,7 +253,9 @@ impl fmt::Display for Fact {
             Self::Subject(_, what, is_working) => {
                 write!(f, "{what} {}", if *is_working { "works" } else { "fails" })
             }
-            Self::WitnessRecorded(record) => write!(
+            Self::LayoutCommitted(_, revision) => write!(f, "layout {revision} is committed"),
+            Self::LayoutRecorded(_, record) => write_layout(f, record),
+            Self::WitnessRecorded(_, record) => write!(
                 f,
                 "durable: {} holder {} {} in sync {:?}",
                 record.epoch,

@@ -26,6 +26,10 @@ pub fn perform(engine: Engine, plan: &RunPlan, seed: u64, options: RunOptions) -
             let obstacle = Some("several modules need the direct engine, which has no clones");
             return RunReport { obstacle, seed, ..RunReport::empty() };
         }
+        Engine::Turmoil if plan.setup.new_machines.is_some() => {
+            let obstacle = Some("membership changes need the direct engine, which has no clones");
+            return RunReport { obstacle, seed, ..RunReport::empty() };
+        }
         Engine::Turmoil => turmoil::run,
     };
     let outcome = catch_unwind(AssertUnwindSafe(|| {

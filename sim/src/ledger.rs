@@ -2,7 +2,13 @@
 
 use havre_core::effect::ModuleCommand;
 
-use crate::{disk::Block, fact::Fact, net::HostId, oracle::ViolationSubject, time::SimTime};
+use crate::{
+    disk::Block,
+    fact::Fact,
+    net::{HostId, PerHost},
+    oracle::ViolationSubject,
+    time::SimTime,
+};
 
 /// An error in the content of a block. A *tag* is the number that identifies a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -34,7 +40,7 @@ pub struct WriteLedger {
     last_ack: Option<(SimTime, HostId)>,
     /// For each node, whether an administrator has forced it to become primary with its current
     /// copy.
-    commanded: [bool; 2],
+    commanded: PerHost<bool>,
 }
 
 impl WriteLedger {
@@ -45,7 +51,7 @@ impl WriteLedger {
             blocks: vec![u64::MAX],
             acked_count: 0,
             last_ack: None,
-            commanded: [false; 2],
+            commanded: PerHost::default(),
         }
     }
 
@@ -63,17 +69,20 @@ impl WriteLedger {
                     *acked = (*acked).max(*tag);
                 }
             }
-            Fact::Commanded(host, command) if host.index() < 2 => match command {
-                _ if command.is_prim() => self.commanded[host.index()] = true,
-                ModuleCommand::Stop | ModuleCommand::ForceStop => {
-                    self.commanded[host.index()] = false
+            Fact::Commanded(host, command) if host.index() < self.commanded.len() => {
+                match command {
+                    _ if command.is_prim() => self.commanded[host.index()] = true,
+                    ModuleCommand::Stop | ModuleCommand::ForceStop => {
+                        self.commanded[host.index()] = false
+                    }
+                    _ => {}
                 }
-                _ => {}
-            },
+            }
             // A node whose copy may lack writes waits for its peer, unless an administrator accepts
             // the loss with `prim`. After such a start, no earlier write counts as acknowledged.
             Fact::AppRuns(host)
-                if host.index() < 2 && std::mem::take(&mut self.commanded[host.index()]) =>
+                if host.index() < self.commanded.len()
+                    && std::mem::take(&mut self.commanded[host.index()]) =>
             {
                 self.acked.fill(0);
             }

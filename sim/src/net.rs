@@ -73,6 +73,10 @@ const NAMES: [&str; HOSTS + NODES_MAX as usize - 2] = [
 
 /// The number of hosts in the simulation of a mirror.
 pub const HOSTS: usize = 5;
+/// The maximum number of machines that can join a mirror's cluster.
+pub const NEW_MACHINES_MAX: u8 = 18;
+/// One value for each host in the simulation of a mirror.
+pub(crate) type PerHost<T> = [T; HOSTS + NEW_MACHINES_MAX as usize];
 /// The maximum number of nodes in a simulated farm.
 pub const NODES_MAX: u8 = 32;
 /// The maximum number of networks in a simulation.

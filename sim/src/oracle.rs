@@ -67,6 +67,14 @@ pub trait ObservedCluster {
     fn joined_for(&self, _one: HostId, _other: HostId) -> Duration {
         Duration::ZERO
     }
+    /// Returns the two machines that currently form the mirror.
+    fn pair(&self) -> [HostId; 2] {
+        HostId::DATA
+    }
+    /// Returns the machine that a node uses as its witness.
+    fn witness_of(&self, _host: HostId) -> Option<HostId> {
+        Some(HostId::W)
+    }
     /// Returns the module's record on the host's disk.
     fn record(&self, host: HostId) -> Option<ModuleRecord>;
 }

@@ -17,8 +17,10 @@ use crate::{
     time::SimTime,
 };
 
+mod members;
 mod setup;
 
+pub use members::MembersStep;
 pub use setup::{
     ClientLoad, ClusterSetup, FarmSetup, FurtherModule, Policy, PreferredHost, RestartLimitSetup,
     SiteSetup, Start,
@@ -36,6 +38,10 @@ pub enum Selector {
     Secondary,
     /// The data node that is being resynchronised.
     SyncTarget,
+    /// The nodes on which the module is not placed.
+    Spare,
+    /// The machine that the data nodes use as their witness.
+    CurrentWitness,
     /// All nodes, the witness and the router. In a cut such as `a | others`, this excludes the
     /// hosts named on the other side.
     Others,
@@ -101,6 +107,8 @@ pub enum Trigger {
     Record,
     /// A replication source continues standalone, without its target.
     Standalone,
+    /// A member makes a step of a membership change durable.
+    Layout,
 }
 
 /// What a step does to a disk.
@@ -289,6 +297,8 @@ pub enum PlanAction {
     Command { who: Selector, command: ModuleCommand },
     /// An administrator sends a command to a further module.
     FurtherCommand { who: Selector, module: FurtherModule, command: ModuleCommand },
+    /// An administrator changes the cluster's members. Only the direct engine performs this step.
+    Members { who: Selector, step: MembersStep, also_removed: Option<Selector> },
     /// A program on the host writes a block, even if the host does not hold the virtual IP.
     Write(Selector),
     /// The client starts (`true`) or stops (`false`) sending transactions.

@@ -21,7 +21,7 @@ use toml::Spanned;
 use crate::{
     direct,
     expect::Property,
-    net::{HOSTS, HostId, NODES_MAX},
+    net::{HOSTS, HostId, NEW_MACHINES_MAX, NODES_MAX},
     plan::{
         ClusterSetup, Expectations, FarmSetup, FurtherModule, Policy, PreferredHost, RunPlan, Start,
     },
@@ -131,6 +131,7 @@ struct RawModule {
     pulse: SpannedText,
     product_limits: Option<bool>,
     unattended: Option<bool>,
+    replicated: Option<bool>,
     failover: Option<bool>,
     default_primary: SpannedText,
     scripts: SpannedPair,
@@ -139,6 +140,7 @@ struct RawModule {
 #[derive(Deserialize, Default)]
 #[serde(deny_unknown_fields)]
 struct RawNodes {
+    new_machines: SpannedNumber,
     a: Option<RawNode>,
     b: Option<RawNode>,
     w: Option<RawNode>,
@@ -416,6 +418,14 @@ impl RawFile {
             }
         }
         self.load.fill(&mut setup)?;
+        let new_machines = &self.nodes.new_machines;
+        setup.new_machines =
+            number_in(0..=NEW_MACHINES_MAX.into(), new_machines)?.map(|it| it as u8);
+        if let Some(key) = new_machines
+            && (setup.farm.is_some() || setup.files.is_some())
+        {
+            return Err((key.span(), "this key is only for mirrors without `files`".into()));
+        }
         Ok(setup)
     }
 
@@ -483,6 +493,7 @@ impl RawModule {
         setup.modules = count.map_or(1, |count| count as u8);
         setup.product_limits = self.product_limits.unwrap_or(false);
         setup.unattended = self.unattended.unwrap_or(false);
+        setup.replicated = self.replicated.unwrap_or(true);
         setup.failover = self.failover.unwrap_or(true);
         if let Some(preferred) = &self.default_primary {
             setup.preferred = match preferred.get_ref().as_str() {

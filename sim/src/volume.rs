@@ -123,6 +123,12 @@ impl SimVolume {
         self.image.identity().is_foreign()
     }
 
+    /// Adopts the module's signature after a membership change.
+    pub fn set_signature(&mut self, signature: u64) {
+        self.config.signature = signature;
+        self.host().into_iter().for_each(|host| host.new_signature = Some(signature));
+    }
+
     pub fn role(&self) -> VolumeRole {
         match &self.roles.role {
             DataPathRole::Idle => VolumeRole::Idle,

@@ -105,6 +105,11 @@ fn the_application_comes_back_without_an_administrator() {
 }
 
 #[test]
+fn every_scenario_of_membership_changes_passes() {
+    check(Engine::Direct, "members", 7);
+}
+
+#[test]
 fn every_scenario_of_unavoidable_waits_passes() {
     check(Engine::Direct, "waits", 8);
 }

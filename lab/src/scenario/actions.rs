@@ -65,6 +65,7 @@ pub(super) fn obstacle(action: &PlanAction) -> Option<&'static str> {
         PlanAction::Configuration { .. }
         | PlanAction::Reinstall(_)
         | PlanAction::Clone { .. }
+        | PlanAction::Members { .. }
         | PlanAction::FurtherCommand { .. } => "only the simulator has this step",
         PlanAction::Script { kind: ScriptKind::Prestart | ScriptKind::StartSec, .. } => {
             "only the start and stop scripts can be made to fail"

@@ -29,6 +29,8 @@ impl ScenarioRun<'_> {
             }
             Selector::Primary => self.primary().into_iter().collect(),
             Selector::Secondary => self.primary().map(HostId::other).into_iter().collect(),
+            Selector::Spare => Vec::new(),
+            Selector::CurrentWitness => vec![HostId::W],
             Selector::SyncTarget => HostId::DATA
                 .into_iter()
                 .filter(|host| self.shows(*host, State::Second, Some(Phase::Transient)))
@@ -105,6 +107,8 @@ impl ScenarioRun<'_> {
             Condition::Idle(who) => every(who, &|host| !self.runs(host)),
             Condition::HoldsAddress(who) => every(who, &|host| self.observer.holds_address(host)),
             Condition::CopiesIdentical => judging::copies_differ(&self.stage).is_none(),
+            // The members never change in the laboratory.
+            Condition::MembersAgree => true,
             Condition::InSync => HostId::DATA.into_iter().any(|host| {
                 self.shows(host, State::Prim, Some(Phase::Ready))
                     && self.shows(host.other(), State::Second, Some(Phase::Ready))

@@ -41,8 +41,9 @@ pub(super) fn obstacle(plan: &RunPlan, module: &FittedModule) -> Option<String> 
         "only mirrors can be tried with a scenario".to_owned()
     } else if setup.start != Start::Pair || setup.policy != Policy::Lease {
         "the laboratory starts a pair with a witness".to_owned()
-    } else if !plan.expect.violated.is_empty() || setup.modules > 1 || setup.files.is_some() {
-        "`violated`, `count` and `files` need the simulator".to_owned()
+    } else if !plan.expect.violated.is_empty() || setup.needs_simulator() {
+        "`violated`, `count`, `files`, `replicated` and `new_machines` need the simulator"
+            .to_owned()
     } else {
         let step = plan.steps.iter().find(|step| !is_possible(step))?;
         let line = step.line.map_or_else(String::new, |line| format!("line {line}: "));
@@ -176,9 +177,9 @@ impl ScriptedRun<'_, '_> {
         match who {
             Selector::Host(HostId::A) => vec![self.first],
             Selector::Host(HostId::B) => vec![1 - self.first],
-            Selector::Host(HostId::W) => vec![WITNESS],
+            Selector::Host(HostId::W) | Selector::CurrentWitness => vec![WITNESS],
             Selector::Host(HostId::C) => vec![CLIENT],
-            Selector::Host(_) => Vec::new(),
+            Selector::Host(_) | Selector::Spare => Vec::new(),
             Selector::Group(bits) => {
                 Selector::members(bits).flat_map(|it| self.servers(Selector::Host(it))).collect()
             }

@@ -28,7 +28,6 @@ use crate::{
         clock::Clock,
         event::SimulatedEvent,
         hosted::HostChange,
-        is_witness,
         machine::{Daemon, NodeDaemon, SimulatedMachine, WitnessDaemon, node_of},
         node::{checks_name, record_name},
         os::ApplicationState,
@@ -52,10 +51,12 @@ const BOOT_US: (u64, u64) = (300_000, 2_000_000);
 impl DirectEngine<'_> {
     /// Starts the daemon of a machine, unless the daemon is already running.
     pub(super) fn daemon_starts(&mut self, host: HostId) {
-        let now = self.now;
-        let seed = self.seed;
+        let (now, seed) = (self.now, self.seed);
         let machine = &mut self.machines[host.index()];
-        if !machine.powered || !matches!(machine.daemon, Daemon::Off) {
+        if !machine.powered
+            || self.roster.id_of(host).is_none()
+            || !matches!(machine.daemon, Daemon::Off)
+        {
             return;
         }
         if machine.paused {
@@ -74,8 +75,10 @@ impl DirectEngine<'_> {
         if self.hosting.is_some() {
             return self.hosted_starts(host, secret);
         }
+        let restraint = self.load_layout(host);
+        let changed = self.apply_layout(host);
         let machine = &mut self.machines[host.index()];
-        if is_witness(host) {
+        if self.roster.is_witness(host) {
             let saved = |module| {
                 let bytes = machine.disk.peek_file(&witness_file(module))?;
                 Some((module, serde_json::from_slice(bytes).ok()?))
@@ -95,7 +98,7 @@ impl DirectEngine<'_> {
             volume.distrust_cache();
         }
         machine.daemon = Daemon::Node(Box::new(NodeDaemon {
-            node: Node::new(config, Rng::new(secret)),
+            node: Node::new(changed.unwrap_or(config), Rng::new(secret)).restrained(restraint),
             out: Out::new(),
             volume,
             volume_out: Out::new(),
@@ -114,6 +117,7 @@ impl DirectEngine<'_> {
         }));
         let saved = saved_state(&self.plan.setup, machine);
         let incarnation = Incarnation(secret | 1);
+        self.renew_signature(host);
         self.node_input(host, NodeInput::Booted { incarnation, saved });
     }
 
@@ -134,7 +138,7 @@ impl DirectEngine<'_> {
         machine.daemon = Daemon::Off;
         machine.disk.process_crash();
         self.fact(Fact::Crashed(host));
-        if !is_witness(host) {
+        if !self.roster.is_witness(host) {
             self.os_loses_daemon(host);
         }
         self.hosted_changes(host, HostChange::Dies);
@@ -173,10 +177,10 @@ impl DirectEngine<'_> {
     }
 
     /// Restores the power, so that the machine boots and starts its daemon. Returns `false` if the
-    /// machine was already powered.
+    /// machine was already powered, or is dead for good.
     pub(super) fn power_returns(&mut self, host: HostId) -> bool {
         let machine = &mut self.machines[host.index()];
-        if machine.powered {
+        if machine.powered || self.roster.is_dead(host) {
             return false;
         }
         machine.powered = true;
@@ -387,6 +391,7 @@ pub(super) fn module_config(setup: &ClusterSetup) -> ModuleConfig {
     service.automatic_reboot = setup.restart_limit.reboot;
     service.maxloop_retry = setup.restart_limit.retry;
     service.on_start_failure = setup.restart_limit.on_start_failure;
+    config.rfs.take_if(|_| !setup.replicated);
     if let Some(site) = &setup.site {
         adopt_settings(&mut config, &site.config);
     }

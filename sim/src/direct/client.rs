@@ -84,7 +84,7 @@ impl DirectEngine<'_> {
             return self.service.last.iter_mut().for_each(|last| *last = now);
         }
         if !self.plan.setup.has_data() {
-            if HostId::DATA.into_iter().any(|host| self.serves_clients(host)) {
+            if self.plan.setup.mirror_nodes().any(|host| self.serves_clients(host)) {
                 self.service.served(now);
             }
             return;
@@ -101,8 +101,10 @@ impl DirectEngine<'_> {
         // In one turn out of eight, the application writes without a client request, so the write
         // happens even if clients cannot reach the node.
         let without_client = draws.hits(1, 125_000);
-        let reachable: Vec<HostId> = HostId::DATA
-            .into_iter()
+        let reachable: Vec<HostId> = self
+            .plan
+            .setup
+            .mirror_nodes()
             .filter(|host| self.is_reachable(*host, without_client))
             .collect();
         if reachable.is_empty() {

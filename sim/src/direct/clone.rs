@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use crate::{
-    direct::{DirectEngine, boot, hosted::HostChange, is_witness},
+    direct::{DirectEngine, boot, hosted::HostChange},
     net::HostId,
     turmoil::CloneStart,
 };
@@ -20,7 +20,7 @@ impl DirectEngine<'_> {
         has_taken_name: bool,
         span: Option<Duration>,
     ) -> bool {
-        if is_witness(host) {
+        if self.roster.is_witness(host) {
             return false;
         }
         let machine = &mut self.machines[host.index()];

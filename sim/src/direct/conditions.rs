@@ -7,7 +7,7 @@ use havre_core::{
 };
 
 use crate::{
-    direct::{DirectEngine, MODULE, machine::node_of, os::ApplicationState, witness::WITNESS_FILE},
+    direct::{DirectEngine, MODULE, os::ApplicationState, witness::WITNESS_FILE},
     expect::Condition,
     net::HostId,
     oracle::ObservedCluster,
@@ -26,15 +26,22 @@ impl DirectEngine<'_> {
                 Selector::members(bits).filter(|host| everybody.contains(host)).collect()
             }
             Selector::Primary => self.primary().into_iter().collect(),
-            Selector::Secondary => self.primary().map(HostId::other).into_iter().collect(),
-            Selector::SyncTarget => HostId::DATA
-                .into_iter()
+            Selector::Secondary => {
+                self.primary().and_then(|it| self.roster.peer_of(it)).into_iter().collect()
+            }
+            Selector::Spare => self.roster.spares(),
+            Selector::CurrentWitness => self.current_witness().into_iter().collect(),
+            Selector::SyncTarget => self
+                .plan
+                .setup
+                .mirror_nodes()
                 .filter(|host| self.shows(*host, State::Second, Some(Phase::Transient)))
                 .collect(),
             Selector::Others => {
                 let everybody = self.plan.setup.everybody();
                 everybody.into_iter().filter(|host| *host != HostId::C).collect()
             }
+            Selector::Nodes if self.plan.setup.farm.is_none() => self.pair().to_vec(),
             Selector::Nodes => self.plan.setup.nodes(),
             Selector::All => self.plan.setup.everybody(),
         };
@@ -71,7 +78,7 @@ impl DirectEngine<'_> {
 
     fn acks_flow(&self, host: HostId) -> bool {
         let every = micros(self.plan.setup.load.every);
-        if !self.client.on || every == 0 {
+        if !self.client.on || every == 0 || !self.plan.setup.replicated {
             return true;
         }
         self.oracle().ledger().last_ack().is_some_and(|(at, on)| {
@@ -79,17 +86,22 @@ impl DirectEngine<'_> {
         })
     }
 
+    fn current_witness(&self) -> Option<HostId> {
+        self.witness_of(self.primary().unwrap_or(self.pair()[0]))
+    }
+
     pub(super) fn witness_record(&self) -> Option<WitnessRecord> {
-        serde_json::from_slice(self.machines[HostId::W.index()].disk.peek_file(WITNESS_FILE)?).ok()
+        let disk = &self.machines[self.current_witness()?.index()].disk;
+        serde_json::from_slice(disk.peek_file(WITNESS_FILE)?).ok()
     }
 
     /// Returns whether this node may be promoted without its peer. The node's copy must be
     /// consistent and must still be on its disk. The witness must also have recorded that the node
     /// holds every acknowledged write.
     fn may_serve(&self, host: HostId) -> bool {
-        let witness = self.witness_record();
+        let witness = self.witness_record().zip(self.roster.id_of(host));
         let on_record =
-            witness.is_some_and(|w| w.generation.is_some() && w.in_sync.contains(&node_of(host)));
+            witness.is_some_and(|(w, id)| w.generation.is_some() && w.in_sync.contains(&id));
         let whole = |r: ModuleRecord| r.started && r.lineage.copy == CopyState::Consistent;
         let node = self.machines[host.index()].node();
         let is_gone = node.is_some_and(|daemon| daemon.volume.holds_foreign_data());
@@ -117,25 +129,29 @@ impl DirectEngine<'_> {
             }
             Condition::PrimaryServes => {
                 let serving: Vec<HostId> =
-                    HostId::DATA.into_iter().filter(|host| self.serves(*host)).collect();
+                    self.plan.setup.mirror_nodes().filter(|host| self.serves(*host)).collect();
                 matches!(serving.as_slice(), [host] if self.acks_flow(*host))
             }
             Condition::NobodyServes => {
                 !self.plan.setup.nodes().into_iter().any(|host| self.runs(host))
             }
-            Condition::BothServe => HostId::DATA.into_iter().all(|host| self.serves(host)),
+            Condition::BothServe => {
+                self.plan.setup.mirror_nodes().filter(|it| self.serves(*it)).count() > 1
+            }
             Condition::Runs(who) => every(who, &|host| self.runs(host)),
             Condition::Idle(who) => every(who, &|host| !self.runs(host)),
             Condition::HoldsAddress(who) => every(who, &|h| self.machines[h.index()].os.address),
-            Condition::CopiesIdentical => (0..self.plan.setup.load.blocks)
-                .all(|block| self.content(HostId::A, block) == self.content(HostId::B, block)),
-            Condition::InSync => {
-                let pair = |p: HostId| {
-                    self.shows(p, State::Prim, Some(Phase::Ready))
-                        && self.shows(p.other(), State::Second, Some(Phase::Ready))
-                };
-                pair(HostId::A) || pair(HostId::B)
+            Condition::CopiesIdentical => {
+                let [one, other] = self.pair();
+                (0..self.plan.setup.load.blocks)
+                    .all(|block| self.content(one, block) == self.content(other, block))
             }
+            Condition::MembersAgree => self.roster.agrees(),
+            Condition::InSync => self.plan.setup.mirror_nodes().any(|host| {
+                let is_second = |peer| self.shows(peer, State::Second, Some(Phase::Ready));
+                self.shows(host, State::Prim, Some(Phase::Ready))
+                    && self.roster.peer_of(host).is_some_and(is_second)
+            }),
             Condition::Waits(who, word) => every(who, &|host| {
                 self.module(host).is_some_and(|module| {
                     module.state == State::Wait

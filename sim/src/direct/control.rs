@@ -255,6 +255,10 @@ impl DirectEngine<'_> {
             PlanAction::Ask { who, what } => {
                 self.each(*who, |direct, host| direct.ask_about_checks(host, what))
             }
+            PlanAction::Members { who, step, also_removed } => self
+                .each_hit(*who, |direct, host| {
+                    direct.members_step(host, *step, *also_removed).is_some()
+                }),
             PlanAction::Write(who) => self.each(*who, Self::write_without_client),
             _ => StepHits::Fixed(1),
         }
@@ -377,9 +381,10 @@ impl DirectEngine<'_> {
         let chance = Chance::new(self.seed, DrawPurpose::Fault, self.events);
         let blocks = self.plan.setup.load.blocks;
         let first = chance.below(0, blocks);
+        let peer = self.roster.peer_of(host).unwrap_or(host);
         let good = (0..blocks)
             .map(|n| (first + n) % blocks)
-            .find(|block| self.content(host, *block) == self.content(host.other(), *block));
+            .find(|block| self.content(host, *block) == self.content(peer, *block));
         if let Some(block) = good {
             self.machines[host.index()].disk.rot(block, chance.bits(1));
         }
@@ -490,6 +495,7 @@ impl DirectEngine<'_> {
     pub(super) fn end_faults(&mut self) {
         self.net.heal_all();
         self.end_weather();
+        self.roster.restore_addresses();
         self.control.power_cut_in_write.fill(None);
         self.control.calmed = true;
         for host in self.plan.setup.daemons() {

@@ -12,7 +12,7 @@ use crate::{
     direct::{
         DirectEngine, MODULE,
         event::{MachineInput, SimulatedEvent},
-        machine::{Daemon, host_of},
+        machine::Daemon,
     },
     disk::DiskDone,
     fact::Fact,
@@ -203,19 +203,16 @@ impl DirectEngine<'_> {
         if let Some(old) = old {
             self.close_stream(host, old, true);
         }
-        let event = SimulatedEvent::Opening {
-            from: host,
-            run,
-            attempt,
-            to: host_of(peer),
-            since: self.now,
+        let Some(to) = self.roster.known_to(host, peer) else {
+            return self.later(host, delay, MachineInput::NotConnected { attempt });
         };
+        let event = SimulatedEvent::Opening { from: host, run, attempt, to, since: self.now };
         self.at(self.now.plus_micros(delay), event);
     }
 
     /// Tries to connect a stream. The kernel retries for as long as the network is cut or the
-    /// peer's machine is off. If the peer's machine is running without a daemon, the connection is
-    /// refused immediately.
+    /// peer's machine is off. If the peer's machine is running without a daemon, or expects another
+    /// machine, the connection is refused immediately.
     pub(super) fn stream_opens(
         &mut self,
         from: HostId,
@@ -238,7 +235,7 @@ impl DirectEngine<'_> {
             let event = SimulatedEvent::Opening { from, run, attempt, to, since };
             return self.at(self.now.plus_micros(CONNECT_RETRY_US), event);
         }
-        if !self.daemon_runs(to) {
+        if !self.daemon_runs(to) || self.roster.peer_of(to) != Some(from) {
             return self.works(from, MachineInput::NotConnected { attempt });
         }
         let id = self.streams.open(from, to);
@@ -289,7 +286,7 @@ impl DirectEngine<'_> {
             }
             ChunkOutcome::Blocked(at) => self.at(at, SimulatedEvent::Stream { id, side }),
             ChunkOutcome::Broken => {
-                for host in HostId::DATA {
+                for host in self.plan.setup.mirror_nodes() {
                     self.at(self.now, SimulatedEvent::StreamGone { id, host });
                 }
             }

@@ -3,7 +3,7 @@
 use havre_core::{
     effect::{AddressRequest, ModuleCommand, Outcome, ScriptCall, VolumeEvent},
     filter::FilterRequest,
-    ids::{CheckerId, NodeId, OpId},
+    ids::{CheckerId, OpId},
     time::Instant,
     wire::message::Message,
 };
@@ -22,7 +22,7 @@ pub(super) enum MachineInput {
     /// A datagram has arrived.
     Datagram {
         net: u8,
-        from: NodeId,
+        from: HostId,
         message: Box<Message>,
     },
     /// The node's timer has expired.
@@ -108,6 +108,8 @@ pub(super) enum MachineInput {
     FurtherCommand(crate::plan::FurtherModule, ModuleCommand),
     /// The module is removed from the node and installed again.
     Reinstall,
+    /// An input for the driver of membership changes.
+    Layout(super::members::LayoutInput),
     /// Network input for a daemon that runs in the turmoil engine.
     Hosted(Inbound),
 }
@@ -188,6 +190,8 @@ pub(super) enum SimulatedEvent {
     StartIfStopped(HostId),
     /// An administrator chooses between two diverged copies.
     ChooseIfDiverged,
+    /// The periodic work in a cluster whose members can change.
+    MembersTurn,
     /// Clients of a farm connect.
     FarmClients,
     /// Clients of a farm send packets on their open connections.

@@ -110,7 +110,7 @@ impl DirectEngine<'_> {
     /// node, and how often it was started. Returns `None` if no further module has this name.
     pub(super) fn observe_further(&self, host: HostId, name: &str) -> Option<(bool, u64)> {
         let module = self.plan.setup.further_modules().find(|it| it.to_string() == name)?;
-        let is_ready = HostId::DATA.into_iter().any(|node| {
+        let is_ready = self.plan.setup.mirror_nodes().any(|node| {
             let serves = |state| self.further_shows((node, module), state, Some(Phase::Ready));
             self.runs_further(node, module)
                 && (serves(State::Prim) || serves(State::Alone))
@@ -120,7 +120,8 @@ impl DirectEngine<'_> {
     }
 
     fn check_one_primary(&mut self, module: FurtherModule) {
-        if HostId::DATA.into_iter().all(|host| self.runs_further(host, module))
+        if self.plan.setup.mirror_nodes().filter(|host| self.runs_further(*host, module)).count()
+            > 1
             && self.plan.expect.judged().contains(&Property::OnePrimary)
         {
             self.violated(Property::OnePrimary, format!("both nodes run the module {module}"));

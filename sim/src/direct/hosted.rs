@@ -322,7 +322,7 @@ impl DirectEngine<'_> {
                         Fact::Recorded(host, record)
                     }
                     SavedRecord::Node(Record::Checks { .. }) => Fact::ChecksRecorded(host),
-                    SavedRecord::Witness(record) => Fact::WitnessRecorded(record),
+                    SavedRecord::Witness(record) => Fact::WitnessRecorded(host, record),
                 });
                 Outcome::Done
             }

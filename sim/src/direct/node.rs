@@ -15,8 +15,8 @@ use crate::{
         DirectEngine, MODULE,
         boot::{daemon_config, saved_state},
         event::{MachineInput, SimulatedEvent},
-        is_witness,
         machine::host_of,
+        members::DRIVER_REQUEST,
     },
     disk::{DiskDone, DiskFaults, DiskTicket, Submitted},
     fact::Fact,
@@ -77,7 +77,7 @@ impl DirectEngine<'_> {
         if self.hosted_wakes(host, 0) {
             return;
         }
-        if is_witness(host) {
+        if self.roster.is_witness(host) {
             return self.wake_witness(host);
         }
         let now = self.now;
@@ -130,6 +130,9 @@ impl DirectEngine<'_> {
             Effect::Address { op, module: _, request } => self.address(host, op, request),
             Effect::Filter { op, module: _, request } => self.filter(host, op, request),
             Effect::Ping { op, targets: _, limit } => self.ping(host, op, micros(limit)),
+            Effect::Answer { request: DRIVER_REQUEST, answer } => {
+                self.roster.is_accepted = answer == Answer::Accepted;
+            }
             Effect::Answer { request: _, answer } => {
                 if let Answer::Refused(why) = answer {
                     self.control.refused[host.index()] = true;
@@ -150,7 +153,7 @@ impl DirectEngine<'_> {
         }
     }
 
-    fn send(
+    pub(super) fn send(
         &mut self,
         host: HostId,
         to: NodeId,
@@ -181,7 +184,15 @@ impl DirectEngine<'_> {
 
     /// Sends a datagram over the simulated network, which may lose or duplicate it.
     pub(super) fn transmit(&mut self, net: u8, from: HostId, to: NodeId, message: Message) {
-        let to = host_of(to);
+        if self.roster.is_fixed() {
+            return self.transmit_to(net, from, host_of(to), message);
+        }
+        for to in self.roster.recipients(net, from, to, &message) {
+            self.transmit_to(net, from, to, message.clone());
+        }
+    }
+
+    fn transmit_to(&mut self, net: u8, from: HostId, to: HostId, message: Message) {
         let [first, second] = self.net.send(self.now, net, from, to);
         let message = Box::new(message);
         if let Some(at) = second {
@@ -192,8 +203,12 @@ impl DirectEngine<'_> {
         }
     }
 
-    pub(super) fn receive(&mut self, host: HostId, net: u8, from: NodeId, message: Message) {
-        if is_witness(host) {
+    pub(super) fn receive(&mut self, host: HostId, net: u8, from: HostId, message: Message) {
+        let Some(from) = self.roster.admit(host, net, from) else { return };
+        if let Message::Reconfiguration(message) = message {
+            return self.layout_message(host, from, message);
+        }
+        if self.roster.is_witness(host) {
             return self.witness_receive(host, from, message);
         }
         let link = LinkId(u16::from(net));
@@ -238,7 +253,10 @@ impl DirectEngine<'_> {
 
     /// Passes the result of a disk operation to the component that submitted it.
     pub(super) fn disk_ready(&mut self, host: HostId, ticket: DiskTicket) {
-        if is_witness(host) && self.hosting.is_none() {
+        if self.layout_disk_ready(host, ticket) {
+            return;
+        }
+        if self.roster.is_witness(host) && self.hosting.is_none() {
             return self.witness_disk_ready(host, ticket);
         }
         let machine = &mut self.machines[host.index()];
@@ -334,8 +352,9 @@ impl DirectEngine<'_> {
         machine.configurations_read += 1;
         let (config, _) = daemon_config(self.plan, host, machine.is_outsider);
         let saved = Box::new(saved_state(&self.plan.setup, machine).of(MODULE));
+        let setup = self.apply_layout(host).unwrap_or(config).modules.remove(&MODULE);
+        let Some(ModuleSetup { name, signature, config }) = setup else { return };
         self.ask_node(host, Command::Remove { module: MODULE });
-        let ModuleSetup { name, signature, config } = config.modules[&MODULE].clone();
         let config = Box::new(config);
         self.ask_node(host, Command::Install { module: MODULE, name, signature, config, saved });
     }

@@ -376,11 +376,12 @@ impl DirectEngine<'_> {
         if self.plan.setup.farm.is_some() {
             return false;
         }
-        let other = host.other();
-        let machine = &self.machines[other.index()];
-        machine.os.address
-            && machine.is_live()
-            && self.net.is_open(0, host, other)
-            && self.net.is_open(0, other, host)
+        self.plan.setup.mirror_nodes().filter(|other| *other != host).any(|other| {
+            let machine = &self.machines[other.index()];
+            machine.os.address
+                && machine.is_live()
+                && self.net.is_open(0, host, other)
+                && self.net.is_open(0, other, host)
+        })
     }
 }

@@ -8,7 +8,11 @@ use havre_core::{config::module::DISK_TIMEOUT, storage::StorageLimits};
 
 use super::DirectEngine;
 use crate::{
-    disk::DiskFaults, expect::Property, net::HostId, oracle::ObservedCluster, plan::RunPlan,
+    disk::{DiskArea, DiskFaults},
+    expect::Property,
+    net::HostId,
+    oracle::ObservedCluster,
+    plan::RunPlan,
     time::SimTime,
 };
 
@@ -42,7 +46,7 @@ impl DirectEngine<'_> {
             return;
         };
         timely.check_at = self.now + CHECK_PERIOD;
-        let faults = HostId::DATA.map(|host| self.machines[host.index()].disk.faults);
+        let faults = self.pair().map(|host| self.machines[host.index()].disk.faults);
         if std::mem::replace(&mut timely.faults, faults) != faults {
             timely.correct_at = self.now;
         }
@@ -62,22 +66,31 @@ impl DirectEngine<'_> {
 
     /// Describes a current problem that the nodes are able to detect, or returns `None`.
     fn what_is_wrong(&self) -> Option<String> {
-        if !HostId::DATA.into_iter().all(|host| self.is_prompt(host) && self.daemon_runs(host)) {
+        let pair @ [one, other] = self.pair();
+        if !pair.into_iter().all(|host| self.is_prompt(host) && self.daemon_runs(host)) {
             return None;
         }
-        let faults = |host: HostId| self.machines[host.index()].disk.faults;
-        if let Some(host) = HostId::DATA.into_iter().find(|host| faults(*host).is_broken()) {
+        // A module without replicated data needs only the state disk, where space is reserved.
+        let matters = |it: &DiskFaults| {
+            self.plan.setup.replicated
+                || it.area == DiskArea::State
+                || it.area == DiskArea::Whole && !it.full
+        };
+        let faults = |host: HostId| {
+            Some(self.machines[host.index()].disk.faults).filter(matters).unwrap_or_default()
+        };
+        if let Some(host) = pair.into_iter().find(|host| faults(*host).is_broken()) {
             return Some(format!("the disk of {host} is broken"));
         }
-        if let Some(host) = HostId::DATA.into_iter().find(|host| faults(*host).full) {
+        if let Some(host) = pair.into_iter().find(|host| faults(*host).full) {
             return Some(format!("a disk of {host} is full"));
         }
         // Count delayed commits only under normal conditions. A slow or full disk, or a slow
         // network, delays commits although nothing has failed.
         let setup = &self.plan.setup;
-        let usual = HostId::DATA.into_iter().all(|host| {
+        let usual = [(one, other), (other, one)].into_iter().all(|(host, peer)| {
             faults(host) == DiskFaults::default()
-                && self.net.weather(0, host, host.other()) == setup.weather
+                && self.net.weather(0, host, peer) == setup.weather
         });
         let held = self.commits_wait_since().is_some_and(|at| self.now.since(at) >= CHECK_PERIOD);
         (usual && held).then(|| "commits are held".to_owned())

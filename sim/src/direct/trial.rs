@@ -22,7 +22,7 @@ use havre_core::{
     verdict::{NodeStatement, Protection, Verdict, VerdictCause},
 };
 
-use super::{DirectEngine, event::SimulatedEvent};
+use super::{DirectEngine, MODULE, event::SimulatedEvent};
 use crate::{
     disk::DiskFaults,
     expect::{Condition, Property},
@@ -115,7 +115,7 @@ impl DirectEngine<'_> {
         let Some(mut trials) = self.trials else { return };
         let is_check_due = trials.check_at.take_if(|at| *at <= self.now).is_some();
         if is_check_due && trials.after_changes < TRIALS_MAX {
-            let verdict = self.verdict_of(&self.plan.setup.nodes());
+            let verdict = self.verdict_of(&self.members());
             // The verdict will change when the witness replies. No event reports that reply, so
             // poll the verdict.
             if matches!(verdict.cause, VerdictCause::WitnessBehind { .. }) {
@@ -154,7 +154,7 @@ impl DirectEngine<'_> {
         let healed = self.control.settled
             && self.is_fully_up()
             && self.now > trials.disturbed + WITNESS_NOTICED;
-        let verdict = self.verdict_of(&self.plan.setup.nodes());
+        let verdict = self.verdict_of(&self.members());
         let deserved = healed && self.plan.setup.failover && self.holds(Condition::InSync);
         // After a failed start or stop, the verdict is right not to say "protected". This lasts
         // until the script has succeeded on that node.
@@ -194,7 +194,7 @@ impl DirectEngine<'_> {
     }
 
     /// Returns the verdict that a console would compute if it could reach exactly these nodes.
-    fn verdict_of(&self, hosts: &[HostId]) -> Verdict {
+    pub(super) fn verdict_of(&self, hosts: &[HostId]) -> Verdict {
         let machines = hosts.iter().map(|host| &self.machines[host.index()]);
         let statuses = machines.filter(|machine| machine.is_live()).filter_map(|machine| {
             let at = machine.clock.local(self.now);
@@ -206,12 +206,13 @@ impl DirectEngine<'_> {
             at: *at,
             age: Duration::ZERO,
         });
-        let module = statuses.iter().find_map(|(status, _)| status.modules.first());
+        let module =
+            statuses.iter().flat_map(|(status, _)| &status.modules).find(|it| it.module == MODULE);
         Verdict::of(module.map_or("", |module| &module.name), &statements.collect::<Vec<_>>())
     }
 
     pub(super) fn is_called_protected(&self) -> bool {
-        self.verdict_of(&self.plan.setup.nodes()).protection == Protection::Protected
+        self.verdict_of(&self.members()).protection == Protection::Protected
     }
 
     fn every_link(&self, test: impl Fn(u8, HostId, HostId) -> bool) -> bool {
@@ -223,7 +224,7 @@ impl DirectEngine<'_> {
     /// Returns whether every daemon is running and no link is cut.
     fn is_fully_up(&self) -> bool {
         let runs = |host: HostId| self.daemon_runs(host) && self.is_live(host);
-        self.plan.setup.daemons().into_iter().all(runs)
+        self.members().into_iter().all(runs)
             && self.every_link(|net, from, to| self.net.is_open(net, from, to))
     }
 
@@ -253,7 +254,7 @@ impl DirectEngine<'_> {
     }
 
     fn try_power_cuts(&mut self) {
-        let mut victims = self.plan.setup.daemons();
+        let mut victims = self.members();
         let first = self.hash % victims.len() as u64;
         victims.rotate_left(first as usize);
         if victims.len() > VICTIMS_MAX {
@@ -275,6 +276,7 @@ impl DirectEngine<'_> {
             options: RunOptions::default(),
             queue,
             machines: self.machines.clone(),
+            roster: self.roster.clone(),
             net: self.net.clone(),
             streams: self.streams.clone(),
             oracle: Some(Box::new(self.oracle().with_ledger_only())),
@@ -318,7 +320,8 @@ impl DirectEngine<'_> {
         if self.plan.setup.farm.is_some() {
             return self.holds(Condition::SharesWhole);
         }
-        let idle = !self.client.on || self.plan.setup.load.every.is_zero();
+        let setup = &self.plan.setup;
+        let idle = !self.client.on || !setup.replicated || setup.load.every.is_zero();
         let acknowledged = self.oracle().ledger().last_ack().is_some_and(|(at, _)| at >= moment);
         self.holds(Condition::PrimaryServes) && (idle || acknowledged)
     }

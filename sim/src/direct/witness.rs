@@ -99,7 +99,7 @@ impl DirectEngine<'_> {
         let Some(((op, key, record), result)) = ended else { return };
         let ok = result.is_ok();
         if ok && key == MODULE {
-            self.fact(Fact::WitnessRecorded(record));
+            self.fact(Fact::WitnessRecorded(host, record));
         }
         self.witness_input(host, WitnessInput::Persisted { op, ok });
     }

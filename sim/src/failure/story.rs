@@ -141,7 +141,7 @@ pub(super) fn plain_words(fact: &Fact) -> String {
             let tags: Vec<String> = writes.iter().map(|(_, tag)| format!("write {tag}")).collect();
             format!("acknowledged: {}", tags.join(", "))
         }
-        Fact::WitnessRecorded(record) => {
+        Fact::WitnessRecorded(_, record) => {
             let holder = record.holder.map_or("nobody", node);
             let copies: Vec<&str> = record.in_sync.iter().copied().map(node).collect();
             let copies = if copies.is_empty() { "none".to_owned() } else { copies.join(", ") };

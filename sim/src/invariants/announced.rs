@@ -6,7 +6,13 @@
 
 use havre_core::event::EventKind;
 
-use crate::{expect::Property, fact::Fact, net::HostId, oracle::InvariantContext, time::SimTime};
+use crate::{
+    expect::Property,
+    fact::Fact,
+    net::{HostId, PerHost},
+    oracle::InvariantContext,
+    time::SimTime,
+};
 
 use super::Invariant;
 
@@ -15,13 +21,13 @@ const WITHIN_US: u64 = 1_000_000;
 
 #[derive(Default)]
 pub(super) struct Announced {
-    held: [bool; 2],
-    due: [Option<SimTime>; 2],
+    held: PerHost<bool>,
+    due: PerHost<Option<SimTime>>,
 }
 
 impl Announced {
     fn judge(&mut self, cx: &mut InvariantContext<'_>) {
-        for host in HostId::DATA {
+        for host in cx.setup.mirror_nodes() {
             let Some(due) = self.due[host.index()].take_if(|due| cx.now > *due) else { continue };
             if cx.world.is_prompt(host) {
                 let text = format!("{host} did not announce its address by {due}");
@@ -33,10 +39,8 @@ impl Announced {
     }
 
     fn holds(&mut self, host: HostId, held: bool) {
-        if host.index() < 2 {
-            self.held[host.index()] = held;
-            self.due[host.index()] = None;
-        }
+        self.held[host.index()] = held;
+        self.due[host.index()] = None;
     }
 }
 

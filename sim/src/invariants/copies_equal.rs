@@ -99,19 +99,23 @@ impl Invariant for CopiesEqual {
             return;
         }
         let state = |host| cx.world.module(host).map(|module| (module.state, module.phase));
-        let states = [state(HostId::A), state(HostId::B)];
+        let pair @ [one, other] = cx.world.pair();
+        let states = pair.map(state);
         let in_sync = states.contains(&Some((State::Prim, Phase::Ready)))
             && states.contains(&Some((State::Second, Phase::Ready)));
         // Skip the check if a slow disk may still be writing data that the secondary has received.
-        if !in_sync || HostId::DATA.into_iter().any(|host| cx.world.disk_lags(host)) {
+        if !in_sync || pair.into_iter().any(|host| cx.world.disk_lags(host)) {
             return;
         }
         for block in 0..cx.ledger.block_count() {
-            let (a, b) = (cx.world.content(HostId::A, block), cx.world.content(HostId::B, block));
+            let (a, b) = (cx.world.content(one, block), cx.world.content(other, block));
             if a != b {
                 cx.violated(
                     Property::CopiesEqual,
-                    format!("in sync, but block {block} is {:?} on a and {:?} on b", a.0, b.0),
+                    format!(
+                        "in sync, but block {block} is {:?} on {one} and {:?} on {other}",
+                        a.0, b.0
+                    ),
                 );
                 return;
             }

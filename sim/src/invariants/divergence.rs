@@ -3,21 +3,25 @@
 
 use havre_core::event::EventKind;
 
-use crate::{expect::Property, fact::Fact, net::HostId, oracle::InvariantContext};
+use crate::{expect::Property, fact::Fact, net::PerHost, oracle::InvariantContext};
 
 use super::Invariant;
 
 #[derive(Default)]
 pub(super) struct NoSilentDivergence {
-    runs: [bool; 2],
+    runs: PerHost<bool>,
     /// For each node, whether it has acknowledged writes while both nodes were running the
     /// application.
-    acked_apart: [bool; 2],
+    acked_apart: PerHost<bool>,
     diverged: bool,
     /// The tag of the first write that was submitted while both nodes ran the application. Earlier
     /// writes may have been in flight already, so they do not count.
     first_tag: u64,
     reported: bool,
+}
+
+fn are_several(hosts: &[bool]) -> bool {
+    hosts.iter().filter(|it| **it).count() > 1
 }
 
 impl Invariant for NoSilentDivergence {
@@ -29,18 +33,18 @@ impl Invariant for NoSilentDivergence {
         match fact {
             Fact::AppRuns(host) => {
                 self.runs[host.index()] = true;
-                self.acked_apart = [false; 2];
+                self.acked_apart = PerHost::default();
                 self.first_tag = cx.ledger.next_tag();
             }
-            Fact::AppStopped(host, _) | Fact::PoweredOff(host, _) if host.index() < 2 => {
+            Fact::AppStopped(host, _) | Fact::PoweredOff(host, _) => {
                 self.runs[host.index()] = false;
             }
             Fact::Acked(host, writes)
-                if self.runs == [true, true]
+                if are_several(&self.runs)
                     && writes.iter().all(|(_, tag)| *tag >= self.first_tag) =>
             {
                 self.acked_apart[host.index()] = true;
-                self.diverged |= self.acked_apart == [true, true];
+                self.diverged |= are_several(&self.acked_apart);
             }
             Fact::Event(_, event) if matches!(event.kind, EventKind::SplitBrain { .. }) => {
                 self.reported = true;
@@ -50,7 +54,7 @@ impl Invariant for NoSilentDivergence {
     }
 
     fn finish(&mut self, settled: bool, cx: &mut InvariantContext<'_>) {
-        let joined = [HostId::A, HostId::B].into_iter().all(|host| {
+        let joined = cx.world.pair().into_iter().all(|host| {
             cx.world.module(host).is_some_and(|module| module.peers.iter().all(|peer| peer.alive))
         });
         if settled && joined && self.diverged && !self.reported {

@@ -11,9 +11,10 @@ use super::Invariant;
 
 #[derive(Default)]
 pub(super) struct EpochsUnique {
-    holders: BTreeMap<Epoch, HostId>,
+    /// Each witness counts its own epochs.
+    holders: BTreeMap<(Option<HostId>, Epoch), HostId>,
     generations: BTreeMap<Generation, HostId>,
-    witness: Epoch,
+    witnesses: BTreeMap<HostId, Epoch>,
 }
 
 impl Invariant for EpochsUnique {
@@ -25,7 +26,8 @@ impl Invariant for EpochsUnique {
         match fact {
             Fact::Event(host, event) => match &event.kind {
                 EventKind::LeaseObtained { epoch: Some(epoch) } => {
-                    let holder = *self.holders.entry(*epoch).or_insert(*host);
+                    let holder =
+                        *self.holders.entry((cx.world.witness_of(*host), *epoch)).or_insert(*host);
                     if holder != *host {
                         cx.violated(
                             Property::EpochsUnique,
@@ -44,14 +46,15 @@ impl Invariant for EpochsUnique {
                 }
                 _ => {}
             },
-            Fact::WitnessRecorded(record) => {
-                if record.epoch < self.witness {
+            Fact::WitnessRecorded(host, record) => {
+                let highest = self.witnesses.entry(*host).or_default();
+                if record.epoch < *highest {
                     cx.violated(
                         Property::EpochsUnique,
-                        format!("the witness goes from {} back to {}", self.witness, record.epoch),
+                        format!("the witness goes from {highest} back to {}", record.epoch),
                     );
                 }
-                self.witness = self.witness.max(record.epoch);
+                *highest = record.epoch.max(*highest);
             }
             _ => {}
         }

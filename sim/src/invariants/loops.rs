@@ -4,22 +4,22 @@
 use havre_core::event::{Actor, EventKind, ModuleAction};
 
 use super::Invariant;
-use crate::{expect::Property, fact::Fact, oracle::InvariantContext, time::SimTime};
+use crate::{expect::Property, fact::Fact, net::PerHost, oracle::InvariantContext, time::SimTime};
 
 /// Counts the repairs on each node. An administrator's command resets the count, and so does a
 /// retry after `maxloop_retry`.
 #[derive(Default)]
 pub(super) struct LoopsBounded {
-    repairs: [u32; 2],
-    first: [SimTime; 2],
+    repairs: PerHost<u32>,
+    first: PerHost<SimTime>,
     /// Records for each node whether the repair count was saved or the power was cut first, after
     /// the last repair.
-    sequel: [Option<RepairSequel>; 2],
+    sequel: PerHost<Option<RepairSequel>>,
     /// For each node, the last time that saving the repair count failed.
-    refused: [Option<SimTime>; 2],
+    refused: PerHost<Option<SimTime>>,
     /// For each node, set while a `stopstart` has begun but has not started the module again. The
     /// value is the repair count of that `stopstart`.
-    unfinished: [Option<u32>; 2],
+    unfinished: PerHost<Option<u32>>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -45,15 +45,15 @@ impl Invariant for LoopsBounded {
                 }
                 return;
             }
-            Fact::ChecksRecorded(host) if host.index() < 2 => {
+            Fact::ChecksRecorded(host) => {
                 self.sequel[host.index()].get_or_insert(RepairSequel::Recorded);
                 return;
             }
-            Fact::PoweredOff(host, _) if host.index() < 2 => {
+            Fact::PoweredOff(host, _) => {
                 self.sequel[host.index()].get_or_insert(RepairSequel::PowerCut);
                 return;
             }
-            Fact::Event(host, event) if host.index() < 2 => (host, event),
+            Fact::Event(host, event) => (host, event),
             _ => return,
         };
         let EventKind::ActionCalled { action, by } = &event.kind else { return };

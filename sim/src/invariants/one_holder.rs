@@ -9,7 +9,13 @@
 //! - An address does not count after its daemon has died, because the kernel removes an address
 //!   that is no longer renewed.
 
-use crate::{expect::Property, fact::Fact, net::HostId, oracle::InvariantContext, time::SimTime};
+use crate::{
+    expect::Property,
+    fact::Fact,
+    net::{HostId, PerHost},
+    oracle::InvariantContext,
+    time::SimTime,
+};
 
 use super::Invariant;
 
@@ -19,22 +25,27 @@ pub(super) const THAW_US: u64 = 1_500_000;
 /// Checks either the application or the virtual IP, depending on `property`.
 pub(super) struct OneHolder {
     property: Property,
-    held: [bool; 2],
-    thawing_until: [SimTime; 2],
+    held: PerHost<bool>,
+    thawing_until: PerHost<SimTime>,
     reported: bool,
 }
 
 impl OneHolder {
-    pub(super) const fn application() -> Self {
+    pub(super) fn application() -> Self {
         Self::of(Property::OnePrimary)
     }
 
-    pub(super) const fn address() -> Self {
+    pub(super) fn address() -> Self {
         Self::of(Property::OneAddress)
     }
 
-    const fn of(property: Property) -> Self {
-        Self { property, held: [false; 2], thawing_until: [SimTime::ZERO; 2], reported: false }
+    fn of(property: Property) -> Self {
+        Self {
+            property,
+            held: PerHost::default(),
+            thawing_until: PerHost::default(),
+            reported: false,
+        }
     }
 
     fn takes(&self, fact: &Fact) -> Option<(HostId, bool)> {
@@ -58,30 +69,32 @@ impl Invariant for OneHolder {
 
     fn observe(&mut self, fact: &Fact, cx: &mut InvariantContext<'_>) {
         match fact {
-            Fact::Resumed(host) if host.index() < 2 => {
+            Fact::Resumed(host) => {
                 self.thawing_until[host.index()] = cx.now.plus_micros(THAW_US);
             }
             _ => {
-                if let Some((host, held)) = self.takes(fact)
-                    && host.index() < 2
-                {
+                if let Some((host, held)) = self.takes(fact) {
                     self.held[host.index()] = held;
                 }
             }
         }
-        if self.held != [true, true] || self.reported {
+        if self.reported {
             return;
         }
-        let counts =
-            |host: HostId| cx.world.is_live(host) && cx.now >= self.thawing_until[host.index()];
-        if counts(HostId::A) && counts(HostId::B) {
+        let counts = |host: &HostId| {
+            self.held[host.index()]
+                && cx.world.is_live(*host)
+                && cx.now >= self.thawing_until[host.index()]
+        };
+        let mut holders = cx.setup.mirror_nodes().filter(counts);
+        if let (Some(one), Some(other)) = (holders.next(), holders.next()) {
             self.reported = true;
             let what = if self.property == Property::OnePrimary {
-                "the application runs on a and on b at the same time"
+                "the application runs"
             } else {
-                "the virtual IP is set on a and on b at the same time"
+                "the virtual IP is set"
             };
-            cx.violated(self.property, what.into());
+            cx.violated(self.property, format!("{what} on {one} and on {other} at the same time"));
         }
     }
 }

@@ -3,13 +3,13 @@
 //! A read is exempt if its machine has just resumed from a pause. Such a machine may serve a read
 //! from its caches before any Havre code runs again. Only external fencing could prevent that.
 
-use crate::{expect::Property, fact::Fact, oracle::InvariantContext, time::SimTime};
+use crate::{expect::Property, fact::Fact, net::PerHost, oracle::InvariantContext, time::SimTime};
 
 use super::{Invariant, one_holder::THAW_US};
 
 #[derive(Default)]
 pub(super) struct ReadsCorrect {
-    thawing_until: [SimTime; 2],
+    thawing_until: PerHost<SimTime>,
 }
 
 impl Invariant for ReadsCorrect {
@@ -18,9 +18,7 @@ impl Invariant for ReadsCorrect {
     }
 
     fn observe(&mut self, fact: &Fact, cx: &mut InvariantContext<'_>) {
-        if let Fact::Resumed(host) = fact
-            && host.index() < 2
-        {
+        if let Fact::Resumed(host) = fact {
             self.thawing_until[host.index()] = cx.now.plus_micros(THAW_US);
         }
         let Fact::Read(host, block, content, floor) = fact else { return };

@@ -80,7 +80,9 @@ impl RulesKept {
         for (settings, _) in Self::waiters(cx.setup).iter().filter(|(_, c)| c.shared) {
             let name = settings.resource.to_string();
             let long = grace_period(cx.setup, settings);
-            let nowhere = HostId::DATA
+            let nowhere = cx
+                .world
+                .pair()
                 .into_iter()
                 .all(|h| self.failed_for(h, &name, cx.now).is_some_and(|span| span > long));
             if nowhere && resources.iter().any(|text| text.split(' ').next() == Some(&name)) {
@@ -108,7 +110,7 @@ impl Invariant for RulesKept {
             }
             // A simulated machine boots with all its subjects working.
             Fact::PoweredOff(host, _) => self.failing.retain(|(at, _), _| at != host),
-            Fact::AppRuns(host) if host.index() < 2 => self.judge_start(*host, cx),
+            Fact::AppRuns(host) => self.judge_start(*host, cx),
             Fact::Event(host, event) => {
                 if let EventKind::ActionCalled {
                     action: ModuleAction::Wait,

@@ -4,13 +4,13 @@
 
 use havre_core::{effect::ModuleCommand, generation::CopyState};
 
-use crate::{expect::Property, fact::Fact, oracle::InvariantContext};
+use crate::{expect::Property, fact::Fact, net::PerHost, oracle::InvariantContext};
 
 use super::Invariant;
 
 #[derive(Default)]
 pub(super) struct NoStaleStart {
-    forced: [bool; 2],
+    forced: PerHost<bool>,
 }
 
 impl Invariant for NoStaleStart {
@@ -24,7 +24,7 @@ impl Invariant for NoStaleStart {
             Fact::Commanded(host, ModuleCommand::Stop | ModuleCommand::ForceStop) => {
                 self.forced[host.index()] = false;
             }
-            Fact::AppRuns(host) => {
+            Fact::AppRuns(host) if cx.setup.replicated => {
                 let forced = std::mem::take(&mut self.forced[host.index()]);
                 let copy = cx.world.record(*host).map(|record| record.lineage.copy);
                 if !forced && copy != Some(CopyState::Consistent) {

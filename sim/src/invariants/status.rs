@@ -7,24 +7,30 @@ use havre_core::{
     status::{Phase, State},
 };
 
-use crate::{expect::Property, fact::Fact, net::HostId, oracle::InvariantContext, time::SimTime};
+use crate::{
+    expect::Property,
+    fact::Fact,
+    net::{HostId, PerHost},
+    oracle::InvariantContext,
+    time::SimTime,
+};
 
 use super::Invariant;
 
 #[derive(Default)]
 pub(super) struct StatusTruthful {
-    runs: [bool; 2],
-    address: [bool; 2],
+    runs: PerHost<bool>,
+    address: PerHost<bool>,
     /// The state that each node last reported, and the time of the report. The state is checked as
     /// soon as the simulation has moved past that time.
-    claims: [Option<(SimTime, State, Phase)>; 2],
+    claims: PerHost<Option<(SimTime, State, Phase)>>,
 }
 
 impl StatusTruthful {
     /// Checks the states that were reported before the current instant. A state of the current
     /// instant must wait, because the node may still correct it before any observer can see it.
     fn judge_claims(&mut self, cx: &mut InvariantContext<'_>) {
-        for host in HostId::DATA {
+        for host in cx.setup.mirror_nodes() {
             if let Some((_, state, phase)) =
                 self.claims[host.index()].take_if(|(at, ..)| *at < cx.now)
             {
@@ -61,9 +67,10 @@ impl Invariant for StatusTruthful {
             Fact::AddressSet(host) => self.address[host.index()] = true,
             Fact::AddressRemoved(host) => self.address[host.index()] = false,
             // A new daemon is not responsible for what the previous daemon left behind.
-            Fact::PoweredOff(host, _) | Fact::Crashed(host) if host.index() < 2 => {
+            Fact::PoweredOff(host, _) | Fact::Crashed(host) => {
                 self.claims[host.index()] = None;
-                self.runs[host.index()] = false;
+                // An application without replicated data does not depend on the daemon.
+                self.runs[host.index()] &= !cx.setup.replicated && matches!(fact, Fact::Crashed(_));
                 self.address[host.index()] = false;
             }
             Fact::Event(host, event) => {
@@ -79,7 +86,7 @@ impl Invariant for StatusTruthful {
         if !settled {
             return;
         }
-        for host in HostId::DATA {
+        for host in cx.setup.mirror_nodes() {
             let Some(module) = cx.world.module(host) else { continue };
             self.judge(host, module.state, module.phase, cx);
             // Skip transient states. In them, a node may report an address that it has requested

@@ -82,6 +82,10 @@ pub struct ClusterSetup {
     pub files: Option<FileWorkload>,
     /// The number of modules. All but the first are [further modules](FurtherModule).
     pub modules: u8,
+    /// Whether the first module has replicated data.
+    pub replicated: bool,
+    /// The number of machines that can join, or `None` if the members never change.
+    pub new_machines: Option<u8>,
     /// The checkers and failover rules that monitor the application.
     pub checks: ChecksConfig,
     pub restart_limit: RestartLimitSetup,
@@ -154,17 +158,28 @@ impl Default for FarmSetup {
 }
 
 impl ClusterSetup {
-    /// Returns the nodes that run the module.
+    /// Returns the hosts that may run the module.
     pub fn nodes(&self) -> Vec<HostId> {
         self.farm.as_ref().map_or_else(
-            || HostId::DATA.to_vec(),
+            || self.mirror_nodes().collect(),
             |farm| (0..farm.nodes).map(HostId::node).collect(),
         )
     }
 
+    /// Returns the two first nodes of a mirror, and the machines that can join them.
+    pub fn mirror_nodes(&self) -> impl Iterator<Item = HostId> + use<> {
+        (0..2 + self.new_machines.unwrap_or(0)).map(HostId::node)
+    }
+
     /// Returns whether the module replicates data.
     pub fn has_data(&self) -> bool {
-        self.farm.is_none() && self.site.as_ref().is_none_or(|site| site.config.rfs.is_some())
+        self.farm.is_none()
+            && self.site.as_ref().map_or(self.replicated, |site| site.config.rfs.is_some())
+    }
+
+    /// Returns whether the setup has a feature that the laboratory lacks.
+    pub const fn needs_simulator(&self) -> bool {
+        self.modules > 1 || self.files.is_some() || !self.replicated || self.new_machines.is_some()
     }
 
     pub fn further_modules(&self) -> impl Iterator<Item = FurtherModule> + use<> {
@@ -247,6 +262,8 @@ impl Default for ClusterSetup {
             load: ClientLoad::default(),
             files: None,
             modules: 1,
+            replicated: true,
+            new_machines: None,
             checks: ChecksConfig::default(),
             restart_limit: RestartLimitSetup::default(),
             farm: None,

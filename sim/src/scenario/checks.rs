@@ -199,9 +199,12 @@ pub(super) fn has_subject(
     Err(SyntaxError::Invalid(format!("no checker has the resource `{what}`; {remedy}")))
 }
 
-/// Fails if `action` names a further module that the scenario does not have.
+/// Fails if `action` needs a further module, or changing members, and the scenario has none.
 pub(super) fn has_modules(action: &PlanAction, setup: &ClusterSetup) -> Result<(), SyntaxError> {
     match action {
+        PlanAction::Members { .. } if setup.new_machines.is_none() => {
+            Err("`members` needs `new_machines` in [nodes], which may be 0".into())
+        }
         PlanAction::FurtherCommand { module, .. } => has_module(*module, setup),
         PlanAction::Expect { conditions, .. } | PlanAction::Hold { conditions, .. } => {
             conditions.iter().try_for_each(|condition| has_module_of(condition, setup))

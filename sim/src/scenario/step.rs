@@ -51,7 +51,7 @@ pub(super) fn range_us([low, high]: &[String; 2]) -> Result<(u64, u64), SyntaxEr
 }
 
 /// The names of the events that a step can wait for.
-pub(super) const TRIGGERS: [(&str, Trigger); 11] = [
+pub(super) const TRIGGERS: [(&str, Trigger); 12] = [
     ("promotion", Trigger::Promotion),
     ("resync starts", Trigger::ResyncStarts),
     ("resync ends", Trigger::ResyncEnds),
@@ -62,6 +62,7 @@ pub(super) const TRIGGERS: [(&str, Trigger); 11] = [
     ("right lost", Trigger::LeaseLost),
     ("stop script", Trigger::StopScript),
     ("record", Trigger::Record),
+    ("layout", Trigger::Layout),
     ("solo", Trigger::Standalone), // Stored name.
 ];
 
@@ -243,7 +244,7 @@ impl StepKeys {
 type VerbReader = fn(&str, &mut StepKeys) -> Result<PlanAction, SyntaxError>;
 
 /// All verbs and their parsers. `text::action_text` must write the same syntax.
-const VERBS: [(&str, VerbReader); 27] = [
+const VERBS: [(&str, VerbReader); 28] = [
     ("cut", |text, keys| {
         let (from, to, both) = sides(text)?;
         Ok(PlanAction::Cut { from, to, both, net: keys.net()? })
@@ -315,6 +316,11 @@ const VERBS: [(&str, VerbReader); 27] = [
     }),
     ("ask", |who, keys| {
         Ok(PlanAction::Ask { what: question(&keys.what("ask")?)?, who: who.parse()? })
+    }),
+    ("members", |who, keys| {
+        let also_removed = keys.take::<String>("also_remove")?.map(|it| it.parse()).transpose()?;
+        let step = keys.what("members")?.parse()?;
+        Ok(PlanAction::Members { who: who.parse()?, step, also_removed })
     }),
     ("write", |who, _| Ok(PlanAction::Write(who.parse()?))),
     ("load", |text, _| match text {

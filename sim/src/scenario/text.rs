@@ -14,8 +14,8 @@ use crate::{
     expect::{Condition, Property},
     net::{HostId, LinkConditions},
     plan::{
-        CheckCommand, ClientLoad, ClockChange, ClusterSetup, DiskStep, PlanAction, PlanStep,
-        Policy, PreferredHost, RunPlan, ScriptFault, ScriptKind, Selector, Start, When,
+        CheckCommand, ClientLoad, ClockChange, ClusterSetup, DiskStep, MembersStep, PlanAction,
+        PlanStep, Policy, PreferredHost, RunPlan, ScriptFault, ScriptKind, Selector, Start, When,
     },
     time::micros,
 };
@@ -88,6 +88,11 @@ fn order(who: &Selector, command: &havre_core::effect::ModuleCommand) -> String 
     format!("order = \"{}\", do = \"{}\"", who.name(), name_of(&COMMANDS, *command))
 }
 
+fn members(who: Selector, step: MembersStep, also_removed: Option<Selector>) -> String {
+    let also = also_removed.map(|it| format!(", also_remove = \"{}\"", it.name()));
+    format!("members = \"{}\", do = \"{step}\"{}", who.name(), also.unwrap_or_default())
+}
+
 pub(crate) fn action_text(action: &PlanAction) -> String {
     match action {
         PlanAction::Cut { from, to, both, net } => {
@@ -139,12 +144,12 @@ pub(crate) fn action_text(action: &PlanAction) -> String {
         }
         PlanAction::CommandBy { who, command } => order(who, command) + ", by = \"detector\"",
         PlanAction::Check { who, what, to } => {
-            let to = name_of(&CHANGES, *to);
-            format!("check = \"{}\", of = \"{what}\", do = \"{to}\"", who.name())
+            format!("check = {:?}, of = \"{what}\", do = {:?}", who.name(), name_of(&CHANGES, *to))
         }
         PlanAction::Ask { who, what } => {
             format!("ask = \"{}\", do = \"{}\"", who.name(), question_text(what))
         }
+        PlanAction::Members { who, step, also_removed } => members(*who, *step, *also_removed),
         PlanAction::Write(who) => format!("write = \"{}\"", who.name()),
         PlanAction::Load(on) => format!("load = \"{}\"", if *on { "on" } else { "off" }),
         PlanAction::Calm => "calm = true".into(),
@@ -315,11 +320,12 @@ fn module(setup: &ClusterSetup) -> String {
     format!(
         "\n[module]\npolicy = \"{policy}\"\ncontract = \"{contract}\"\ntimeout = {timeout}\n\
          pulse = {pulse}\nfailover = {}\ndefault_primary = \"{preferred}\"\n\
-         scripts = {scripts}\n{}{}{}{}",
+         scripts = {scripts}\n{}{}{}{}{}",
         setup.failover,
         if setup.modules > 1 { format!("count = {}\n", setup.modules) } else { String::new() },
         if setup.product_limits { "product_limits = true\n" } else { "" },
         if setup.unattended { "unattended = true\n" } else { "" },
+        if setup.replicated { "" } else { "replicated = false\n" },
         super::checks::text(setup)
     )
 }
@@ -338,6 +344,7 @@ fn surroundings(setup: &ClusterSetup) -> String {
         );
     }
     text.push_str("\n[nodes]\n");
+    text.extend(setup.new_machines.map(|count| format!("new_machines = {count}\n")));
     for host in [HostId::A, HostId::B, HostId::W] {
         let ppm = setup.drift_ppm[host.index()];
         let _ = writeln!(text, "{host} = {{ drift_ppm = {ppm} }}");

@@ -34,6 +34,7 @@ pub struct SimulatedHost {
     /// free buffer.
     pub(super) arrived: VecDeque<VolumeInput>,
     pub(super) has_caught_up: bool,
+    pub(super) new_signature: Option<u64>,
     /// For a target, the node that is its source.
     peer: NodeId,
     is_connected: bool,
@@ -53,6 +54,7 @@ impl SimulatedHost {
             actions,
             arrived,
             has_caught_up: false,
+            new_signature: None,
             peer,
             is_connected: false,
             kept,
@@ -158,6 +160,10 @@ pub(super) fn turn_target(target: &mut BlockTarget<SimulatedHost>) {
 }
 
 impl SourceLink for SimulatedHost {
+    fn renew(&mut self) -> Option<u64> {
+        self.new_signature.take()
+    }
+
     fn listen(&mut self) -> Result<(), ReplicationError> {
         Ok(())
     }

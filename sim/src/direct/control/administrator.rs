@@ -14,6 +14,7 @@ use crate::{
     },
     net::HostId,
     oracle::ObservedCluster,
+    plan::Selector,
 };
 
 /// If no node can serve in this many consecutive checks, the administrator forces a node to become
@@ -26,7 +27,8 @@ impl DirectEngine<'_> {
     /// Resolves a split brain, which the policies `none` and `ping` allow. If the copies have
     /// diverged and both nodes are waiting for a decision, makes the first node primary.
     pub(in crate::direct) fn choose_if_diverged(&mut self) {
-        let nodes = self.plan.setup.nodes();
+        self.repair_members();
+        let nodes = self.hosts(Selector::Nodes, &[]);
         let asks = |host: &HostId| {
             self.module(*host).is_some_and(|module| module.wait == Some(WaitReason::Diverged))
         };

@@ -52,16 +52,24 @@ impl DirectEngine<'_> {
         let nodes = self.plan.setup.nodes();
         nodes
             .into_iter()
+            .filter(|host| self.roster.has(*host) && !self.roster.is_witness(*host))
             .map(|host| {
-                self.module(host).map_or_else(
-                    || format!("{host} is off"),
+                let state = self.module(host).map_or_else(
+                    || {
+                        format!(
+                            "{host} is {}",
+                            if self.daemon_runs(host) { "spare" } else { "off" }
+                        )
+                    },
                     |m| {
                         let wait = m.wait.as_ref().map_or_else(String::new, |w| format!(" ({w})"));
                         let taken = m.farm.map(|_| format!(" takes {}", self.taken_by(host).len()));
                         let taken = taken.unwrap_or_default();
                         format!("{host} {} {}{wait}{taken}", m.state, m.phase)
                     },
-                )
+                );
+                let change = self.roster.waiting_for(host).map(|why| format!(" [{why}]"));
+                state + &change.unwrap_or_default()
             })
             .collect::<Vec<_>>()
             .join(", ")

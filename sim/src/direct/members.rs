@@ -1,0 +1,238 @@
+//! Tracks which machine is which member of the cluster, and which machines can talk to each other.
+//!
+//! A *layout* lists the members and their addresses. During a membership change the machines use
+//! different layouts, and a replaced machine has the same node ID as its replacement. If a plan
+//! allows no changes, the roster is empty, and each host has a fixed node ID.
+
+mod administrator;
+mod checks;
+mod driver;
+
+use std::collections::BTreeMap;
+
+use havre_core::{
+    config::{cluster::ClusterConfig, layout::ClusterLayout},
+    ids::{ModuleId, NodeId},
+    module::ModuleSetup,
+    reconfiguration::LayoutRecord,
+    wire::message::Message,
+};
+
+pub(super) use self::driver::{DRIVER_REQUEST, LayoutInput};
+use super::{DirectEngine, MODULE, boot, event::SimulatedEvent, machine};
+use crate::{net::HostId, time::SimTime};
+
+/// The interval at which nodes fetch modules, and at which their verdicts are checked.
+const TURN_US: u64 = 200_000;
+
+#[derive(Clone, Default)]
+pub(super) struct Roster {
+    /// Every machine that has ever joined.
+    machines: BTreeMap<HostId, JoinedMachine>,
+    /// The committed layouts, each with the host that proposed it.
+    committed: Vec<(ClusterLayout, HostId)>,
+    /// The number of addresses that have been given out.
+    addresses: u16,
+    /// Until then, a replicated mirror may have parted for a new witness that is only proposed.
+    parts_early_until: SimTime,
+    /// Whether the last change was refused because the module runs on the wrong node.
+    is_switchover_advised: bool,
+    /// Whether a node has accepted the last [`DRIVER_REQUEST`].
+    pub(super) is_accepted: bool,
+}
+
+#[derive(Clone)]
+struct JoinedMachine {
+    id: NodeId,
+    joined_with: ClusterLayout,
+    /// The record that the daemon has last read or written.
+    record: LayoutRecord,
+    running: ClusterConfig,
+    modules: BTreeMap<ModuleId, ModuleSetup>,
+    /// The modules that were fetched and have not been started yet.
+    fetched: Vec<ModuleId>,
+    /// Set for a witness that has lost its earlier addresses.
+    only_address: Option<String>,
+    is_dead: bool,
+    misled_since: Option<SimTime>,
+    driver: driver::ChangeDriver,
+}
+
+impl JoinedMachine {
+    fn is_in(&self, cluster: &ClusterConfig) -> bool {
+        cluster.shares_member(&self.joined_with.0, self.id)
+    }
+}
+
+fn members_of(cluster: &ClusterConfig) -> impl Iterator<Item = NodeId> {
+    cluster.witness.iter().map(|_| NodeId::WITNESS).chain(cluster.node_ids())
+}
+
+fn address_of(cluster: &ClusterConfig, net: u8, member: NodeId) -> Option<&str> {
+    if member == NodeId::WITNESS {
+        return Some(&cluster.witness.as_ref()?.addr);
+    }
+    Some(&cluster.lans[usize::from(net)].nodes.iter().find(|it| it.node == member)?.addr)
+}
+
+impl Roster {
+    pub(super) fn is_fixed(&self) -> bool {
+        self.machines.is_empty()
+    }
+
+    fn at(&mut self, host: HostId) -> &mut JoinedMachine {
+        self.machines.get_mut(&host).expect("only a machine that has joined runs a daemon")
+    }
+
+    fn join(&mut self, host: HostId, id: NodeId, layout: &ClusterLayout) {
+        let machine = JoinedMachine {
+            id,
+            joined_with: layout.clone(),
+            record: LayoutRecord::of(layout.clone()),
+            running: layout.0.clone(),
+            modules: BTreeMap::new(),
+            fetched: Vec::new(),
+            only_address: None,
+            is_dead: false,
+            misled_since: None,
+            driver: driver::ChangeDriver::default(),
+        };
+        self.machines.insert(host, machine);
+    }
+
+    pub(super) fn is_dead(&self, host: HostId) -> bool {
+        self.machines.get(&host).is_some_and(|it| it.is_dead)
+    }
+
+    /// Returns the node ID of a host, or `None` if the host has not joined.
+    pub(super) fn id_of(&self, host: HostId) -> Option<NodeId> {
+        let fixed = self.is_fixed().then(|| machine::node_of(host));
+        fixed.or_else(|| Some(self.machines.get(&host)?.id))
+    }
+
+    pub(super) fn is_witness(&self, host: HostId) -> bool {
+        self.id_of(host) == Some(NodeId::WITNESS)
+    }
+
+    fn host_in(&self, cluster: &ClusterConfig, member: NodeId) -> Option<HostId> {
+        self.machines.iter().find(|(_, it)| it.id == member && it.is_in(cluster)).map(|it| *it.0)
+    }
+
+    /// Returns the machine that `host` takes for `member`.
+    pub(super) fn known_to(&self, host: HostId, member: NodeId) -> Option<HostId> {
+        let fixed = self.is_fixed().then(|| machine::host_of(member));
+        fixed.or_else(|| self.host_in(&self.machines.get(&host)?.running, member))
+    }
+
+    /// Returns the machine with which `host` runs the first module.
+    pub(super) fn peer_of(&self, host: HostId) -> Option<HostId> {
+        if self.is_fixed() {
+            return Some(host.other());
+        }
+        let it = self.machines.get(&host)?;
+        let peer = it.modules.get(&MODULE)?.config.members.iter().find(|node| **node != it.id)?;
+        self.known_to(host, *peer)
+    }
+
+    /// Returns the layout that the cluster is heading for.
+    fn newest(&self) -> &ClusterConfig {
+        // A change dies with its proposer if no other machine has received it. If two nodes have
+        // replaced each other, the witness decides.
+        let newest = self.machines.values().max_by_key(|it| {
+            let id = it.record.newest().id();
+            (!it.is_dead, id.revision, it.id == NodeId::WITNESS, id)
+        });
+        &newest.expect("the roster has its founders").record.newest().0
+    }
+
+    /// Returns whether a host is a member under the newest layout.
+    pub(super) fn has(&self, host: HostId) -> bool {
+        self.is_fixed() || self.machines.get(&host).is_some_and(|it| it.is_in(self.newest()))
+    }
+
+    /// Returns the nodes on which the newest layout does not place the first module.
+    pub(super) fn spares(&self) -> Vec<HostId> {
+        let spares = self.machines.iter().filter(|(at, it)| self.has(**at) && self.is_spare(it.id));
+        spares.map(|(host, _)| *host).collect()
+    }
+
+    fn is_spare(&self, member: NodeId) -> bool {
+        self.newest().seen_by(Some(boot::MODULE_NAME)).arrival_of(member).is_none()
+    }
+
+    /// Returns the machines at the addresses to which a datagram goes. A replacement may have the
+    /// address of the old machine, and then both receive.
+    pub(super) fn recipients(
+        &self,
+        net: u8,
+        from: HostId,
+        to: NodeId,
+        of: &Message,
+    ) -> Vec<HostId> {
+        let sender = &self.machines[&from];
+        let further = match (to, of, &sender.driver.changes) {
+            (NodeId::WITNESS, Message::Reconfiguration(_), Some(it)) => it.next_witness_address(),
+            (NodeId::WITNESS, ..) => None,
+            _ => sender.driver.heard_at.get(&(net, to)).map(String::as_str),
+        };
+        let addresses = [address_of(&sender.running, net, to), further];
+        let is_there = |it: &JoinedMachine| match (to, &it.only_address) {
+            (NodeId::WITNESS, None) => it.is_in(&sender.running),
+            (_, Some(only)) => addresses.contains(&Some(only)),
+            _ => addresses.contains(&address_of(&it.running, net, to)),
+        };
+        self.machines.iter().filter(|(_, it)| it.id == to && is_there(it)).map(|it| *it.0).collect()
+    }
+
+    /// Returns the node ID of a datagram's sender, if `host` has the keys of that very machine and
+    /// expects its address.
+    pub(super) fn admit(&mut self, host: HostId, net: u8, from: HostId) -> Option<NodeId> {
+        if self.is_fixed() {
+            return self.id_of(from);
+        }
+        let (it, sender) = (&self.machines[&host], &self.machines[&from]);
+        let (id, source) = (sender.id, address_of(&sender.running, net, sender.id)?.to_owned());
+        let expected = [&it.running, &it.record.newest().0].map(|it| address_of(it, net, id));
+        let is_expected =
+            expected.contains(&Some(&source)) || [it.id, id].contains(&NodeId::WITNESS);
+        (sender.is_in(&it.running) && is_expected).then(|| {
+            self.at(host).driver.heard_at.insert((net, id), source);
+            id
+        })
+    }
+
+    pub(super) fn restore_addresses(&mut self) {
+        self.machines.values_mut().for_each(|it| it.only_address = None);
+    }
+}
+
+impl DirectEngine<'_> {
+    pub(super) fn begin_members(&mut self) {
+        if self.plan.setup.new_machines.is_none() {
+            return;
+        }
+        let (config, _) = boot::daemon_config(self.plan, HostId::A, false);
+        let layout = ClusterLayout(config.cluster);
+        members_of(&layout.0).for_each(|id| self.roster.join(machine::host_of(id), id, &layout));
+        for host in HostId::DATA {
+            self.roster.at(host).modules.clone_from(&config.modules);
+        }
+        self.roster.committed.push((layout, HostId::A));
+        self.at(self.now, SimulatedEvent::MembersTurn);
+    }
+
+    pub(super) fn members_turn(&mut self) {
+        for host in self.plan.setup.mirror_nodes() {
+            if self.machines[host.index()].node().is_some() {
+                self.works(host, LayoutInput::Fetch.into());
+            }
+            self.check_verdict_in_change(host);
+        }
+        self.at(self.now.plus_micros(TURN_US), SimulatedEvent::MembersTurn);
+    }
+
+    /// Returns the hosts that should be running a daemon.
+    pub(super) fn members(&self) -> Vec<HostId> {
+        self.plan.setup.daemons().into_iter().filter(|host| self.roster.has(*host)).collect()
+    }
+}
