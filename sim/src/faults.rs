@@ -26,6 +26,7 @@ pub mod exhaustive;
 mod family;
 pub mod farm;
 mod liveness;
+mod members;
 mod reinstall;
 mod sick;
 mod unattended;
@@ -140,6 +141,8 @@ pub enum ClusterKind {
     /// Mirror pairs with the shipped settings and no administrator, whose application fails again
     /// and again.
     Unattended,
+    /// Mirrors whose nodes, witness and addresses are changed while faults strike.
+    Members,
 }
 
 /// The options for generating a plan from a seed.
@@ -159,6 +162,7 @@ impl PlanRecipe {
             ClusterKind::Exhaustive => exhaustive::plan(seed),
             ClusterKind::Sick => sick::plan(seed),
             ClusterKind::Unattended => unattended::plan(seed),
+            ClusterKind::Members => members::plan(seed),
         }
     }
 
@@ -171,6 +175,7 @@ impl PlanRecipe {
             (ClusterKind::Exhaustive, _) => " --kind exhaustive",
             (ClusterKind::Sick, _) => " --kind sick",
             (ClusterKind::Unattended, _) => " --kind unattended",
+            (ClusterKind::Members, _) => " --kind members",
         }
     }
 }

@@ -36,7 +36,6 @@
 //! - [`run`] has the options and the report that both engines use.
 //! - [`files`] tests directory replication on simulated file systems. It has its own scripts and
 //!   checks, and does not use plans.
-//! - [`layouts`] tests membership changes on any number of machines. It does not use plans either.
 //! - [`direct::restores`] interrupts restores on the direct engine, with faults of its own.
 //!
 //! **Simulated hardware and data path**
@@ -63,6 +62,7 @@
 //! | What does a step of a plan do? | `direct/control.rs` | `act` |
 //! | How is an effect of a node performed? | `direct/node.rs` | `carry_out` |
 //! | When is a condition such as `primary serves` true? | `direct/conditions.rs` | `holds` |
+//! | How is a membership change carried out? | `direct/members/driver.rs` | `step_changes` |
 //! | What does the client write? | `direct/client.rs` | `transact` |
 //! | Which writes survive a power cut? | `disk.rs` | `power_cut` |
 //! | Does a datagram arrive, and when? | `net.rs` | `send` |
@@ -114,8 +114,6 @@ pub mod fuzz;
 pub mod incident;
 #[doc(hidden)]
 pub mod invariants;
-#[doc(hidden)]
-pub mod layouts;
 #[doc(hidden)]
 pub mod ledger;
 #[doc(hidden)]

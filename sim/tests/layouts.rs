@@ -2,42 +2,76 @@
 //! bugs planted in them.
 
 use havre_core::mutant::{self, Mutant};
-use havre_sim::layouts::run;
+use havre_sim::{
+    fact::Fact,
+    faults::{ClusterKind, HealingSequence, PlanRecipe},
+    fuzz::{self, ScenarioResult},
+    run::{Engine, RunOptions, RunReport},
+    scenario::{self, Scenario},
+};
+
+const RECIPE: PlanRecipe =
+    PlanRecipe { subject: ClusterKind::Members, ending: HealingSequence::Heal };
+const OPTIONS: RunOptions = RunOptions { record: true, stop_at_violation: true };
+
+fn run(seed: u64) -> RunReport {
+    fuzz::perform(Engine::Direct, &RECIPE.plan(seed), seed, OPTIONS)
+}
 
 #[test]
 fn membership_changes_with_faults_keep_one_primary_and_every_write() {
-    // In seed 6818, the last vote for a change arrives just before the switch to an earlier one.
-    let changes = (1..=20).chain([6_818]).map(|seed| match run(seed) {
-        Ok(tally) => tally.changes,
-        Err(finding) => panic!("havre-sim members --first {seed} --seeds 1: {}", finding.text),
+    let changes = (1..=12).map(|seed| {
+        let report = run(seed);
+        assert_eq!(report.violations, [], "havre-sim members --first {seed} --seeds 1");
+        report.timeline.iter().filter(|(_, it)| matches!(it, Fact::LayoutCommitted(..))).count()
     });
-    assert!(changes.sum::<u64>() > 20);
+    assert!(changes.sum::<usize>() > 20);
 }
 
 #[test]
-fn each_planted_bug_in_membership_changes_is_found() {
-    for (planted, seed) in SEEDS {
-        // A seed counts only if it passes without the bug.
-        let is_found = (seed..seed + 2_000).any(|seed| {
-            mutant::select(Some(planted));
-            let fails = run(seed).is_err();
-            mutant::select(None);
-            fails && run(seed).is_ok()
-        });
-        assert!(is_found, "{} is not found", planted.name());
+fn a_plan_with_membership_changes_survives_its_export() {
+    for plan in (1..=40).map(|seed| RECIPE.plan(seed)) {
+        let text = scenario::export(&plan, "", 1, &[]);
+        let read = Scenario::parse("exported.toml", &text).expect("it is valid").plan;
+        assert_eq!(scenario::export(&read, "", 1, &[]), text);
+        assert_eq!(read.setup, plan.setup);
     }
-    assert_eq!(
-        Mutant::ALL.iter().filter(|it| it.name().starts_with("Layout")).count(),
-        SEEDS.len()
-    );
 }
 
-/// Each bug, with a seed that exposes it. The search continues from there, so a change of the
-/// simulator only makes the test slower.
-const SEEDS: [(Mutant, u64); 5] = [
-    (Mutant::LayoutAppliedInSync, 8_149),
-    (Mutant::LayoutHoldsNothing, 10_108),
-    (Mutant::LayoutKeepsOldData, 23),
-    (Mutant::LayoutRivalAccepted, 1),
-    (Mutant::LayoutTrustsAnyWitness, 90),
-];
+#[test]
+fn the_turmoil_engine_says_that_it_cannot_change_members() {
+    assert!(fuzz::perform(Engine::Turmoil, &RECIPE.plan(1), 1, OPTIONS).obstacle.is_some());
+}
+
+#[test]
+fn random_changes_expose_a_layout_that_is_applied_in_sync() {
+    // The first seed exposes the bug. The search continues from there, so a change of the simulator
+    // only makes the test slower. A seed counts only if it passes without the bug.
+    assert!((218..2_218).any(|seed| {
+        mutant::select(Some(Mutant::LayoutAppliedInSync));
+        let fails = !run(seed).violations.is_empty();
+        mutant::select(None);
+        fails && run(seed).violations.is_empty()
+    }));
+}
+
+/// `scenarios.rs` shows that these files pass without the bugs.
+#[test]
+fn scenarios_expose_the_other_planted_bugs_in_membership_changes() {
+    let files = [
+        (Mutant::LayoutHoldsNothing, "partition-between-two-witnesses"),
+        (Mutant::LayoutKeepsOldData, "failover-after-the-vote"),
+        (Mutant::LayoutRivalAccepted, "two-administrators"),
+        (Mutant::LayoutTrustsAnyWitness, "partition-between-two-witnesses"),
+    ];
+    for (planted, name) in files {
+        let path = format!("{}/../scenarios/members/{name}.toml", env!("CARGO_MANIFEST_DIR"));
+        let file = scenario::load(path.as_ref()).expect("it is valid");
+        mutant::select(Some(planted));
+        let result = fuzz::run_scenario(Engine::Direct, &file, 1, file.runs);
+        mutant::select(None);
+        assert!(matches!(result, ScenarioResult::Violated { .. }), "{planted:?}: {result:?}");
+    }
+    let planted = Mutant::ALL.iter().filter(|it| it.name().starts_with("Layout"));
+    assert_eq!(planted.count(), files.len() + 1);
+}

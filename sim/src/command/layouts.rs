@@ -3,7 +3,14 @@
 use havre_runtime::outln;
 
 use super::VIOLATED;
-use crate::layouts::{self, LayoutTally};
+use crate::{
+    fact::Fact,
+    faults::{ClusterKind, PlanRecipe},
+    fuzz,
+    plan::PlanAction,
+    report,
+    run::{Engine, RunOptions},
+};
 
 #[derive(Debug, Clone, clap::Args)]
 pub struct MembersSearch {
@@ -15,32 +22,39 @@ pub struct MembersSearch {
     first: u64,
 }
 
+const fn is_fault(action: &PlanAction) -> bool {
+    use PlanAction::{Calm, Command, End, Expect, HealAll, Load, Members, Settled};
+    let is_frame = matches!(action, Calm | End | Expect { .. } | HealAll | Load(_) | Settled);
+    !is_frame && !matches!(action, Command { .. } | Members { .. })
+}
+
 impl MembersSearch {
     /// Prints each finding and returns the exit code. With one seed, prints the run's events too.
     pub fn perform(self) -> u8 {
-        let (mut total, mut code) = (LayoutTally::default(), 0);
+        let recipe = PlanRecipe { subject: ClusterKind::Members, ..PlanRecipe::default() };
+        let options = RunOptions { record: true, stop_at_violation: true };
+        let (mut changes, mut faults, mut writes, mut code) = (0, 0, 0, 0);
         for seed in self.first..self.first.saturating_add(self.seeds) {
-            match layouts::run(seed) {
-                Ok(tally) => {
-                    total.changes += tally.changes;
-                    total.faults += tally.faults;
-                    total.writes += tally.writes;
-                }
-                Err(finding) => {
-                    finding
-                        .timeline
-                        .iter()
-                        .filter(|_| self.seeds == 1)
-                        .for_each(|it| outln!("{it}"));
-                    outln!(
-                        "VIOLATED  havre-sim members --first {seed} --seeds 1  {}",
-                        finding.text
-                    );
-                    code = VIOLATED;
+            let plan = recipe.plan(seed);
+            let run = fuzz::perform(Engine::Direct, &plan, seed, options);
+            for (_, fact) in &run.timeline {
+                match fact {
+                    Fact::LayoutCommitted(..) => changes += 1_u64,
+                    Fact::Step { index, .. } if is_fault(&plan.steps[*index].action) => {
+                        faults += 1_u64
+                    }
+                    _ => {}
                 }
             }
+            writes += run.acked;
+            let Some(violation) = run.violations.first() else { continue };
+            if self.seeds == 1 {
+                outln!("{}", report::timeline(&run, false));
+            }
+            let text = report::violation_line(violation);
+            outln!("VIOLATED  havre-sim members --first {seed} --seeds 1  {}", text.trim());
+            code = VIOLATED;
         }
-        let LayoutTally { changes, faults, writes } = total;
         outln!(
             "{} runs: {changes} changes, {faults} faults, {writes} acknowledged writes",
             self.seeds
