@@ -20,11 +20,11 @@ impl Quorum {
         }
     }
 
-    /// Continues from an earlier quorum of the same run. That quorum used request numbers up to
-    /// `last`, and promised not to ask the witness before `bound_until`.
+    /// Continues from an earlier quorum of the same run. That quorum used at most `last` request
+    /// numbers, and promised not to ask the witness before `bound_until`.
     #[must_use]
     pub fn after(mut self, last: u64, bound_until: Instant) -> Self {
-        self.nonce = last;
+        self.nonce += last;
         self.bound_until = self.bound_until.max(bound_until);
         self
     }
