@@ -125,8 +125,7 @@ fn weakness(primary: &Member<'_>, other: &Member<'_>) -> Option<VerdictCause> {
     if let Some(cause) = found.into_iter().min_by_key(is_held) {
         return Some(cause);
     }
-    let is_changing =
-        other.awaits_members() || primary.awaits_members() && !in_sync(primary, other);
+    let is_changing = other.awaits_members() || primary.awaits_members();
     match other.shown {
         Some(_) if is_changing => {
             return Some(VerdictCause::Waits { node, reason: WaitReason::MembersChanging });
