@@ -85,7 +85,7 @@ struct DirectEngine<'p> {
     events: u64,
     hash: u64,
     machines: Vec<SimulatedMachine>,
-    roster: members::Roster,
+    roster: members::MachineRoster,
     net: Network,
     streams: Streams<VolumeFrame>,
     /// The oracle, which checks the invariants. The field is `None` while the oracle observes a
@@ -134,7 +134,7 @@ impl<'p> DirectEngine<'p> {
             events: 0,
             hash: seed,
             machines,
-            roster: members::Roster::default(),
+            roster: members::MachineRoster::default(),
             net: Network::new(seed, setup.weather, everybody.len()),
             streams: Streams::new(seed),
             oracle: Some(Box::new(Oracle::new(setup, &plan.expect.judged()))),

@@ -26,7 +26,7 @@ use crate::{net::HostId, time::SimTime};
 const TURN_US: u64 = 200_000;
 
 #[derive(Clone, Default)]
-pub(super) struct Roster {
+pub(super) struct MachineRoster {
     /// Every machine that has ever joined.
     machines: BTreeMap<HostId, JoinedMachine>,
     /// The committed layouts, each with the host that proposed it.
@@ -75,7 +75,7 @@ fn address_of(cluster: &ClusterConfig, net: u8, member: NodeId) -> Option<&str> 
     Some(&cluster.lans[usize::from(net)].nodes.iter().find(|it| it.node == member)?.addr)
 }
 
-impl Roster {
+impl MachineRoster {
     pub(super) fn is_fixed(&self) -> bool {
         self.machines.is_empty()
     }

@@ -13,7 +13,7 @@ use havre_core::{
     status::{State, WaitReason},
 };
 
-use super::{LayoutInput, Roster, members_of};
+use super::{LayoutInput, MachineRoster, members_of};
 use crate::{
     direct::{DirectEngine, MODULE, boot::MODULE_NAME, event::MachineInput},
     expect::Condition,
@@ -28,7 +28,7 @@ use crate::{
 const EARLY_PARTING_US: u64 = 15_000_000;
 const FORCED_START: ModuleCommand = ModuleCommand::Prim { full_resync: false, force: true };
 
-impl Roster {
+impl MachineRoster {
     pub(super) fn living(&self, member: NodeId) -> Option<HostId> {
         self.host_in(self.newest(), member).filter(|host| !self.is_dead(*host))
     }

@@ -10,7 +10,7 @@ use havre_core::{
     verdict::{Protection, VerdictCause},
 };
 
-use super::{Roster, members_of};
+use super::{MachineRoster, members_of};
 use crate::{
     direct::{DirectEngine, MODULE},
     expect::Property,
@@ -21,7 +21,7 @@ use crate::{
 /// A node needs a few steps to find out which mirrors a change affects.
 const DELAY_MAX: Duration = Duration::from_secs(1);
 
-impl Roster {
+impl MachineRoster {
     /// Returns whether every member has joined and has completed the newest change.
     pub(in crate::direct) fn agrees(&self) -> bool {
         self.is_fixed()
@@ -43,7 +43,7 @@ impl DirectEngine<'_> {
     /// Checks that the layout on a host's disk does not overwrite another committed change. That
     /// may happen only to a change whose proposer the other change removes.
     pub(super) fn check_commit(&mut self, host: HostId) {
-        let Roster { machines, committed, .. } = &mut self.roster;
+        let MachineRoster { machines, committed, .. } = &mut self.roster;
         let layout = machines[&host].record.newest().clone();
         if committed.iter().any(|(known, _)| known.id() == layout.id()) {
             return;
