@@ -366,7 +366,9 @@ mod tests {
         let namespace = fs::read_link(inside.process().join("ns/mnt")).expect("its namespace");
         let places = [FileSystemPlace::beneath(place.path()).expect("a place")];
         let own = OwnProcesses::with_descriptor_store(None);
-        for (root, table) in [("/", None), ("/jail", Some(""))] {
+        for (root, table) in
+            [("/", None), ("/jail", Some("1 1 0:1 / /proc rw - proc p rw")), ("/", Some(""))]
+        {
             let first = tempfile::tempdir().expect("a directory like those in /proc");
             fs::create_dir(first.path().join("ns")).expect("mkdir");
             symlink(&namespace, first.path().join("ns/mnt")).expect("a link");

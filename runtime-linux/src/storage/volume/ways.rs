@@ -228,12 +228,13 @@ pub(super) struct MountNamespace {
 }
 
 impl MountNamespace {
-    /// Reads the namespace of a process. Returns `None` if the process has exited.
+    /// Reads the namespace of a process. Returns `None` if the process has exited or sees no mount.
     pub(super) fn of(process: &Path) -> Option<Self> {
-        // A process that starts a container may change its namespace between any two reads.
+        // A process that starts a container may change its namespace between any two reads. The
+        // kernel moves its root directory first, and its table is empty until the name follows.
         (0..READS_MAX).find_map(|_| {
             let (name, mounts) = (Self::name_of(process)?, mounts(process).ok()?);
-            (Self::name_of(process)? == name).then(|| Self {
+            (Self::name_of(process)? == name && !mounts.is_empty()).then(|| Self {
                 name,
                 process: process.into(),
                 mounts,
