@@ -23,85 +23,112 @@ use rustix::fs::{AtFlags, CWD, FileType, Mode, OFlags, StatVfsMountFlags, StatxF
 use super::{
     fs::descriptor,
     handles::{KernelHandle, path_of},
-    users::{ForeignProcess, OwnProcesses, shared_mappings},
+    users::{ForeignProcess, shared_mappings},
     watch::LinkWatch,
-    ways::{FileSystemPlace, mount_of, mounts, processes},
+    ways::{FileSystemPlace, mount_of, mounts},
+    written_files::FileAt,
 };
 
 mod by_inode;
 
-/// Scans all other processes. Calls `should_continue` before each process, and stops early if it
-/// returns `false`.
-pub(super) fn scan(
-    places: &ReplicatedDirectories,
-    located: &[FileSystemPlace],
-    own: &OwnProcesses,
-    mut outside: Option<&mut LinkWatch>,
-    should_continue: impl Fn() -> bool,
-) -> Vec<ForeignProcess> {
-    let device = |root| rustix::fs::fstat(descriptor(root)).ok().map(|it| it.st_dev);
-    let devices: BTreeSet<u64> = places.roots().filter_map(device).collect();
-    let others = processes().take_while(|_| should_continue()).filter(|process| !own.has(process));
-    let has_handles = places.roots().all(|root| KernelHandle::of(descriptor(root)).is_ok());
-    let located = (!has_handles).then_some(located);
-    others.filter_map(|it| user(it, places, located, &devices, outside.as_deref_mut())).collect()
+/// The hidden write access of one process.
+#[derive(Debug, Clone)]
+pub(super) struct HiddenAccess {
+    user: ForeignProcess,
+    /// The other files that it can write to on the same file systems. They may be hard links.
+    other_files: Vec<KernelHandle>,
 }
 
-/// Returns the hidden write access that `process` has, if any. `without_handles` is set only if a
-/// file system has no file handles. It holds the locations of the replicated directories, for the
-/// search by inode number.
-fn user(
-    process: PathBuf,
-    places: &ReplicatedDirectories,
-    without_handles: Option<&[FileSystemPlace]>,
-    devices: &BTreeSet<u64>,
-    mut outside: Option<&mut LinkWatch>,
-) -> Option<ForeignProcess> {
-    let open = fs::read_dir(process.join("fd")).into_iter().flatten().flatten();
-    let links: Vec<PathBuf> = ["cwd", "root"]
-        .map(|name| process.join(name))
-        .into_iter()
-        .chain(open.map(|entry| entry.path()))
-        .chain(shared_mappings(&process).into_iter().map(|mapping| mapping.link))
-        .collect();
-    let (mut user, mut listed) = (ForeignProcess::new(process), None);
-    for link in links {
-        // Use cached attributes only, because a lazily unmounted file system is often a hung one.
-        let mask = StatxFlags::MNT_ID | StatxFlags::TYPE;
-        let Ok(about) = rustix::fs::statx(CWD, &link, AtFlags::STATX_DONT_SYNC, mask) else {
-            continue;
-        };
-        if !devices.contains(&rustix::fs::makedev(about.stx_dev_major, about.stx_dev_minor)) {
-            continue;
+impl HiddenAccess {
+    /// Returns the process if it can write to a replicated directory.
+    pub(super) fn user(
+        mut self,
+        places: &ReplicatedDirectories,
+        outside: Option<&mut LinkWatch>,
+    ) -> Option<ForeignProcess> {
+        if let Some(outside) = outside {
+            let files = self.other_files.into_iter();
+            for place in files.filter_map(|it| outside.place_of(places, it).ok()?) {
+                add_file(
+                    &mut self.user,
+                    (place.root.into(), OsString::from_vec(place.path).into()),
+                );
+            }
         }
-        let listed = listed.get_or_insert_with(|| mounts(&user.process).unwrap_or_default());
-        let is_unlisted = listed.iter().all(|mount| mount.id != about.stx_mnt_id);
-        let kind = FileType::from_raw_mode(about.stx_mode.into());
-        if let Some(located) = without_handles.filter(|_| is_unlisted) {
-            if kind == FileType::Directory || is_open_for_writing(&link) {
-                user.directories.extend(by_inode::reached_from(&link, places, located));
-            }
-            continue;
-        }
-        match kind {
-            FileType::Directory if is_unlisted => {
-                user.directories.extend(reached_from(&link, places).unwrap_or_default());
-            }
-            FileType::RegularFile if is_unlisted || outside.is_some() => {
-                let Some(handle) = writable(&link) else { continue };
-                let file =
-                    is_unlisted.then(|| handle.find(places, |_| true)).flatten().or_else(|| {
-                        let place = outside.as_mut()?.place_of(places, handle).ok()??;
-                        Some((place.root.into(), OsString::from_vec(place.path).into()))
-                    });
-                user.directories.extend(file.as_ref().map(|(number, _)| *number));
-                user.can_write_unreported |= file.is_some();
-                user.files.extend(file);
-            }
-            _ => {}
+        self.user.named()
+    }
+}
+
+fn add_file(user: &mut ForeignProcess, file: FileAt) {
+    user.directories.insert(file.0);
+    user.can_write_unreported = true;
+    user.files.insert(file);
+}
+
+/// One scan of the processes.
+pub(super) struct HiddenAccessScan {
+    places: ReplicatedDirectories,
+    devices: BTreeSet<u64>,
+    /// If a file system has no file handles: the locations of the replicated directories, for the
+    /// search by inode number.
+    without_handles: Option<Vec<FileSystemPlace>>,
+}
+
+impl HiddenAccessScan {
+    pub(super) fn new(places: &ReplicatedDirectories, located: &[FileSystemPlace]) -> Self {
+        let device = |root| rustix::fs::fstat(descriptor(root)).ok().map(|it| it.st_dev);
+        let has_handles = places.roots().all(|root| KernelHandle::of(descriptor(root)).is_ok());
+        Self {
+            places: places.clone(),
+            devices: places.roots().filter_map(device).collect(),
+            without_handles: (!has_handles).then(|| located.to_vec()),
         }
     }
-    user.named()
+
+    pub(super) fn access_of(&self, process: PathBuf) -> HiddenAccess {
+        let (Self { places, devices, without_handles }, mut other_files) = (self, Vec::new());
+        let open = fs::read_dir(process.join("fd")).into_iter().flatten().flatten();
+        let links: Vec<PathBuf> = ["cwd", "root"]
+            .map(|name| process.join(name))
+            .into_iter()
+            .chain(open.map(|entry| entry.path()))
+            .chain(shared_mappings(&process).into_iter().map(|mapping| mapping.link))
+            .collect();
+        let (mut user, mut listed) = (ForeignProcess::new(process), None);
+        for link in links {
+            // Use cached attributes only, because a lazily unmounted file system is often a hung one.
+            let mask = StatxFlags::MNT_ID | StatxFlags::TYPE;
+            let Ok(about) = rustix::fs::statx(CWD, &link, AtFlags::STATX_DONT_SYNC, mask) else {
+                continue;
+            };
+            if !devices.contains(&rustix::fs::makedev(about.stx_dev_major, about.stx_dev_minor)) {
+                continue;
+            }
+            let listed = listed.get_or_insert_with(|| mounts(&user.process).unwrap_or_default());
+            let is_unlisted = listed.iter().all(|mount| mount.id != about.stx_mnt_id);
+            let kind = FileType::from_raw_mode(about.stx_mode.into());
+            if let Some(located) = without_handles.as_ref().filter(|_| is_unlisted) {
+                if kind == FileType::Directory || is_open_for_writing(&link) {
+                    user.directories.extend(by_inode::reached_from(&link, places, located));
+                }
+                continue;
+            }
+            match kind {
+                FileType::Directory if is_unlisted => {
+                    user.directories.extend(reached_from(&link, places).unwrap_or_default());
+                }
+                FileType::RegularFile => {
+                    let Some(handle) = writable(&link) else { continue };
+                    match is_unlisted.then(|| handle.find(places, |_| true)).flatten() {
+                        Some(file) => add_file(&mut user, file),
+                        None => other_files.push(handle),
+                    }
+                }
+                _ => {}
+            }
+        }
+        HiddenAccess { user, other_files }
+    }
 }
 
 fn open(link: &Path, flags: OFlags) -> io::Result<OwnedFd> {

@@ -26,6 +26,7 @@ use rustix::io::Errno;
 use super::{
     entries,
     fs::{descriptor, magic_path},
+    out_of_band_writers::BlockingCheck,
     system_mounts,
     ways::{AccessPath, FileSystemPlace, MountEntry, MountNamespace, namespaces, resolved},
 };
@@ -113,108 +114,146 @@ impl KernelTables {
     }
 }
 
-/// The search for kernel writers. It caches the results that need a walk of the replicated
-/// directories, because a walk is slow.
-#[derive(Debug, Default)]
+/// Something that may be a kernel writer.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum KernelObject {
+    Loop(AttachedLoop),
+    Overlay {
+        device: String,
+        upper: PathBuf,
+    },
+    /// A mount on top of one of Havre's mounts.
+    Nested {
+        id: u64,
+        point: PathBuf,
+    },
+}
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct KernelFinding {
+    pub(super) writer: Option<KernelWriter>,
+    /// The result of a walk of the replicated directories, which is too slow to repeat.
+    walk: Option<WalkResult>,
+}
+
+#[derive(Debug, Clone)]
+enum WalkResult {
+    Outside,
+    /// Where a loop device's file or an overlay's upper layer was found.
+    At(Location),
+}
+
+/// One search for kernel writers.
 pub(super) struct KernelWriterSearch {
-    /// Whether each loop device leads to a replicated file.
-    loops: BTreeMap<AttachedLoop, bool>,
-    /// Where each overlay's upper layer was found, if the mount table gives only a relative path.
-    /// The key is the overlay's device number and the relative path.
-    layers: BTreeMap<(String, PathBuf), Option<Location>>,
+    pub(super) tables: Arc<KernelTables>,
+    pub(super) places: ReplicatedDirectories,
+    pub(super) located: Vec<FileSystemPlace>,
+    pub(super) directories: Vec<PathBuf>,
 }
 
 impl KernelWriterSearch {
-    pub(super) fn scan(
-        &mut self,
-        KernelTables { namespaces, loops }: &KernelTables,
-        places: &ReplicatedDirectories,
-        located: &[FileSystemPlace],
-    ) -> Vec<KernelWriter> {
-        [self.loop_devices(loops, places), self.overlays(namespaces, places, located)].concat()
-    }
-
-    /// Returns the overlays whose upper layer lies in a backing directory.
-    fn overlays(
-        &mut self,
-        namespaces: &[MountNamespace],
-        places: &ReplicatedDirectories,
-        located: &[FileSystemPlace],
-    ) -> Vec<KernelWriter> {
-        let (mut seen, mut found) = (BTreeSet::new(), Vec::new());
-        let mut earlier = std::mem::take(&mut self.layers);
-        for MountNamespace { mounts, process, .. } in namespaces {
-            for (position, overlay) in mounts.iter().enumerate() {
-                // Judge each overlay only in the first namespace that shows it. The test below
-                // relies on the order of the mounts, and a cloned namespace reorders them.
-                let upper = overlay.upper_layer.as_ref().filter(|_| overlay.is_writable_inside);
-                let Some(upper) = upper.filter(|_| seen.insert(&overlay.device)) else { continue };
-                let top =
-                    process.join("root").join(overlay.point.iter().skip(1).collect::<PathBuf>());
-                let relative = upper.is_relative().then(|| {
-                    let key = (overlay.device.clone(), upper.clone());
-                    let layer =
-                        earlier.remove(&key).unwrap_or_else(|| find_layer(upper, &top, places));
-                    self.layers.entry(key).or_insert(layer).clone()
-                });
-                let real = relative.is_none().then(|| resolved(upper));
-                let bypasses = |way: &AccessPath, root: u8| {
-                    let layer = match &real {
-                        Some(real) => way
-                            .inside(real)
-                            .map(|it| Location::new(root, it.as_os_str().as_bytes())),
-                        None => relative.clone().flatten().filter(|layer| layer.root == root),
-                    };
-                    // An overlay writes through Havre's mount only if that mount is the older one.
-                    // The mount table lists older mounts first.
-                    !way.read_only
-                        && layer.is_some_and(|layer| !places.excludes(&layer))
-                        && mounts[..position].iter().all(|mount| !mount.hides(way))
-                };
-                let mut all = located.iter().zip(0..=u8::MAX);
-                // A container can keep an overlay whose upper layer was on a FUSE mount that has
-                // since ended. Such an overlay cannot write, so it is not reported.
-                let is_dead =
-                    || matches!(rustix::fs::statfs(&top), Err(Errno::NOTCONN | Errno::STALE));
-                if all.any(|(place, root)| place.ways(mounts).iter().any(|way| bypasses(way, root)))
-                    && !is_dead()
+    /// Returns a check for each object. Any hung mount can block a check, because it resolves the
+    /// paths of other programs.
+    pub(super) fn checks(
+        self,
+        mut earlier: BTreeMap<KernelObject, KernelFinding>,
+    ) -> Vec<(KernelObject, BlockingCheck<KernelFinding>)> {
+        let (search, mut checks) = (Arc::new(self), BTreeMap::<_, BlockingCheck<_>>::new());
+        let mut walk_of = |object: &KernelObject| earlier.remove(object).and_then(|it| it.walk);
+        for attached in &search.tables.loops {
+            let (object, device) = (KernelObject::Loop(attached.clone()), attached.0.clone());
+            let (search, walk) = (Arc::clone(&search), walk_of(&object));
+            checks.insert(object, Box::new(move || search.loop_device(device, walk)));
+        }
+        for (namespace, MountNamespace { mounts, .. }) in
+            search.tables.namespaces.iter().enumerate()
+        {
+            let own = mounts.iter().filter(|it| fuse::is_replicated(&it.kind)).map(|it| it.id);
+            let own = BTreeSet::from_iter(own);
+            for (position, mount) in mounts.iter().enumerate() {
+                if let Some(upper) = mount.upper_layer.clone().filter(|_| mount.is_writable_inside)
                 {
-                    let (point, process) = (overlay.point.clone(), process.clone());
-                    found.push(KernelWriter::Overlay { point, process });
+                    let object = KernelObject::Overlay { device: mount.device.clone(), upper };
+                    let (search, walk) = (Arc::clone(&search), walk_of(&object));
+                    // Judge each overlay only in the first namespace that shows it. The check
+                    // relies on the order of the mounts, and a cloned namespace reorders them.
+                    let check = move || search.overlay(namespace, position, walk);
+                    checks.entry(object).or_insert(Box::new(check));
+                }
+                if own.contains(&mount.parent) {
+                    let object = KernelObject::Nested { id: mount.id, point: mount.point.clone() };
+                    let search = Arc::clone(&search);
+                    checks.insert(object, Box::new(move || search.nested(namespace, position)));
                 }
             }
         }
-        found
+        checks.into_iter().collect()
     }
 
-    fn loop_devices(
-        &mut self,
-        attached: &[AttachedLoop],
-        places: &ReplicatedDirectories,
-    ) -> Vec<KernelWriter> {
-        let earlier = std::mem::take(&mut self.loops);
-        for key in attached {
-            // If the check fails, the next scan repeats it.
-            let verdict = earlier.get(key).copied().or_else(|| is_replicated(&key.0, places));
-            self.loops.extend(verdict.map(|verdict| (key.clone(), verdict)));
-        }
-        let writers = self.loops.iter().filter(|(_, is_replicated)| **is_replicated);
-        writers.map(|((device, _), _)| KernelWriter::Loop(device.clone())).collect()
+    fn loop_device(&self, device: PathBuf, walk: Option<WalkResult>) -> KernelFinding {
+        // If the walk fails, the next search repeats it.
+        let walk = walk.or_else(|| find_backing_file(&device, &self.places));
+        let is_writer = matches!(walk, Some(WalkResult::At(_)));
+        KernelFinding { writer: is_writer.then_some(KernelWriter::Loop(device)), walk }
+    }
+
+    /// Finds out whether an overlay's upper layer lies in a backing directory.
+    fn overlay(
+        &self,
+        namespace: usize,
+        position: usize,
+        walk: Option<WalkResult>,
+    ) -> KernelFinding {
+        let MountNamespace { mounts, process, .. } = &self.tables.namespaces[namespace];
+        let MountEntry { point, upper_layer: Some(upper), .. } = &mounts[position] else {
+            return KernelFinding::default();
+        };
+        let top = process.join("root").join(point.iter().skip(1).collect::<PathBuf>());
+        let find =
+            || find_layer(upper, &top, &self.places).map_or(WalkResult::Outside, WalkResult::At);
+        let walk = upper.is_relative().then(|| walk.unwrap_or_else(find));
+        let real = walk.is_none().then(|| resolved(upper));
+        let bypasses = |way: &AccessPath, root: u8| {
+            let layer = match (&real, &walk) {
+                (Some(real), _) => {
+                    way.inside(real).map(|it| Location::new(root, it.as_os_str().as_bytes()))
+                }
+                (_, Some(WalkResult::At(layer))) if layer.root == root => Some(layer.clone()),
+                _ => None,
+            };
+            // An overlay writes through Havre's mount only if that mount is the older one. The
+            // mount table lists older mounts first.
+            !way.read_only
+                && layer.is_some_and(|layer| !self.places.excludes(&layer))
+                && mounts[..position].iter().all(|mount| !mount.hides(way))
+        };
+        let mut all = self.located.iter().zip(0..=u8::MAX);
+        // A container can keep an overlay whose upper layer was on a FUSE mount that has since
+        // ended. Such an overlay cannot write, so it is not reported.
+        let is_writer = all
+            .any(|(place, root)| place.ways(mounts).iter().any(|it| bypasses(it, root)))
+            && !matches!(rustix::fs::statfs(&top), Err(Errno::NOTCONN | Errno::STALE));
+        let writer = || KernelWriter::Overlay { point: point.clone(), process: process.clone() };
+        KernelFinding { writer: is_writer.then(writer), walk }
+    }
+
+    fn nested(&self, namespace: usize, position: usize) -> KernelFinding {
+        let MountNamespace { mounts, process, .. } = &self.tables.namespaces[namespace];
+        let mount = &mounts[position];
+        let writer = diverts_writes(mount, mounts, &self.directories, &self.places)
+            .then(|| KernelWriter::Nested { point: mount.point.clone(), process: process.clone() });
+        KernelFinding { writer, walk: None }
     }
 }
 
-/// Returns the mounts inside the primary's `directories` whose files are not replicated.
-pub(super) fn nested_mounts(
-    MountNamespace { mounts, process, .. }: &MountNamespace,
+/// Returns whether a mount lies inside the primary's `directories`, and its files are not
+/// replicated.
+fn diverts_writes(
+    mount: &MountEntry,
+    mounts: &[MountEntry],
     directories: &[PathBuf],
     places: &ReplicatedDirectories,
-) -> Vec<KernelWriter> {
-    // Most namespaces have no mount on top of Havre's, and then no path needs to be resolved.
-    let own: BTreeSet<_> =
-        mounts.iter().filter(|it| fuse::is_replicated(&it.kind)).map(|it| &it.id).collect();
-    if mounts.iter().all(|mount| !own.contains(&mount.parent)) {
-        return Vec::new();
-    }
+) -> bool {
     let directories: Vec<PathBuf> = directories.iter().map(|path| resolved(path)).collect();
     let inside = |path: &Path| {
         directories.iter().zip(0..=u8::MAX).find_map(|(directory, root)| {
@@ -246,18 +285,11 @@ pub(super) fn nested_mounts(
         _ => fs::read_to_string(format!("/sys/dev/block/{}/loop/backing_file", mount.device))
             .is_ok_and(|image| is_replicated(Path::new(image.trim_end()))),
     };
-    let diverts = |mount: &&MountEntry| {
-        own.contains(&mount.parent) && is_replicated(&mount.point) && !is_safe(mount)
-    };
-    let nested = |mount: &MountEntry| KernelWriter::Nested {
-        point: mount.point.clone(),
-        process: process.clone(),
-    };
-    mounts.iter().filter(diverts).map(nested).collect()
+    is_replicated(&mount.point) && !is_safe(mount)
 }
 
-/// Returns whether the backing file of a loop device lies in a backing directory.
-fn is_replicated(device: &Path, places: &ReplicatedDirectories) -> Option<bool> {
+/// Searches the backing directories for the file of a loop device.
+fn find_backing_file(device: &Path, places: &ReplicatedDirectories) -> Option<WalkResult> {
     let (device, mut info) = (File::open(device).ok()?, [0u64; LOOP_INFO_WORDS]);
     // SAFETY: the descriptor is open, and the buffer has the size that the ioctl writes.
     if unsafe { libc::ioctl(device.as_raw_fd(), LOOP_GET_STATUS64, info.as_mut_ptr()) } != 0 {
@@ -265,14 +297,17 @@ fn is_replicated(device: &Path, places: &ReplicatedDirectories) -> Option<bool> 
     }
     drop(device);
     let [file_system, inode, ..] = info;
+    let mut found = None;
     for (root, top) in places.roots().zip(places.tops()) {
-        if rustix::fs::fstat(descriptor(root)).ok()?.st_dev == file_system
-            && !walk(places, &top, &mut |_, status| status.identity.inode != inode).ok()?
-        {
-            return Some(true);
+        if found.is_none() && rustix::fs::fstat(descriptor(root)).ok()?.st_dev == file_system {
+            walk(places, &top, &mut |place, status| {
+                found = (status.identity.inode == inode).then_some(place);
+                found.is_none()
+            })
+            .ok()?;
         }
     }
-    Some(false)
+    Some(found.map_or(WalkResult::Outside, WalkResult::At))
 }
 
 /// Searches the replicated directories for the upper layer of the overlay at `top`. An overlay's

@@ -3,8 +3,8 @@
 //!
 //! 1. Cover every additional path to the directory, which means mounting over the path
 //!    ([`elsewhere`]).
-//! 2. Find the processes that already had something open in the backing directory ([`users`],
-//!    [`detached`]), and likewise the loop devices and overlays ([`KernelWriter`]).
+//! 2. Find the processes that already had something open in the backing directory, and likewise
+//!    the loop devices and overlays ([`scans`]).
 //! 3. Watch the changes that any other process makes ([`watch`]). Also poll the timestamps of the
 //!    files that the processes from step 2 have open. If the file system cannot be watched,
 //!    everything counts as changed for as long as another process has a way to write.
@@ -37,18 +37,19 @@ use havre_core::{
 };
 use havre_replication::files::directories::ReplicatedDirectories;
 
-pub(super) use self::handle::{ForeignWriters, WatchedRole};
 use self::{
-    anchor::DirectoryAnchor, kernel_scan::KernelScan, observing::OutsideLinks,
-    suspects::StoredSuspects,
+    anchor::DirectoryAnchor, observing::OutsideLinks, scans::MachineScans, suspects::StoredSuspects,
+};
+pub(super) use self::{
+    blocking_checks::BlockingCheck,
+    handle::{ForeignWriters, WatchedRole},
 };
 use super::{
-    detached,
     elsewhere::{self, CoveringHalt, UncoveredPath},
     kernel_writers::KernelTables,
     offline_changes::{before_now, changed_since, entries_changed_since},
     settings::VolumeSettings,
-    users::{self, ForeignProcess, OwnProcesses},
+    users::{ForeignProcess, OwnProcesses},
     watch::{DirectoryWatch, InvisibleUse, MappingCoverage, NameWatch, Vigilance},
     ways::{self, AccessPath, FileSystemPlace},
     written_files::{FileAt, items, location, replicated_names},
@@ -125,7 +126,7 @@ struct ForeignWriterSearch {
     /// set after the mount has gone, because a process can keep writing after `umount -l`. The
     /// field is cleared when a scan finds no such process.
     is_exposed: bool,
-    kernel: KernelScan,
+    scans: MachineScans,
     /// In a container: the files that processes outside it have open.
     invisible: InvisibleUse,
     invisible_reports: Option<Receiver<InvisibleUse>>,
@@ -189,7 +190,7 @@ impl ForeignWriterSearch {
             known_paths: Vec::new(),
             open_elsewhere: Vec::new(),
             is_exposed: false,
-            kernel: KernelScan::default(),
+            scans: MachineScans::new(),
             invisible: InvisibleUse::default(),
             invisible_reports: None,
             is_limited: Arc::default(),
@@ -243,7 +244,7 @@ impl ForeignWriterSearch {
                 self.suspects.store_lasting(self.unresolved_suspects());
             }
             self.renew_link_watch();
-            self.kernel.wait(Duration::ZERO);
+            self.scans.update_kernel_writers(Duration::ZERO);
             if Instant::now() >= scan_at {
                 self.scan_periodically();
                 scan_at = Instant::now() + until_next(SCAN_PERIOD);
@@ -279,8 +280,7 @@ impl ForeignWriterSearch {
             self.wait_for_link_walk();
         }
         self.scan_processes();
-        self.begin_kernel_scan(Arc::new(KernelTables::read()));
-        self.kernel.wait(kernel_scan::DURATION_MAX);
+        self.scan_kernel(Arc::new(KernelTables::read()), scans::DURATION_MAX);
         if self.has_foreign_writers() || open > 0 {
             self.report_unwatched_changes();
         }
@@ -296,11 +296,10 @@ impl ForeignWriterSearch {
         self.watch_invisible_users();
         let tables = KernelTables::recent(PERIOD / 2);
         self.open_elsewhere = elsewhere::uncovered(&tables.namespaces, &self.located);
-        self.begin_kernel_scan(tables);
-        self.kernel.wait(PERIOD / 4);
+        self.scan_kernel(tables, PERIOD / 4);
         self.is_exposed |= !self.open_elsewhere.is_empty();
         // Watches do not report memory mappings, so the processes must be scanned too.
-        if self.has_other_ways() || self.links.watch.is_some() {
+        if self.has_other_ways() || self.links.watch.is_some() || self.scans.lacks_process {
             self.bare.retain(|bare| bare.process.exists());
             self.scan_processes();
             self.check_other_modules();
@@ -392,16 +391,8 @@ impl ForeignWriterSearch {
 
     /// Scans all processes, and reports the files that they may have changed unobserved.
     fn scan_processes(&mut self) {
-        let go_on = || !self.halt.is_halted();
-        let earlier =
-            std::mem::replace(&mut self.users, users::scan(&self.located, &self.own, go_on));
-        self.users.extend(detached::scan(
-            &self.places,
-            &self.located,
-            &self.own,
-            self.links.watch.as_mut(),
-            go_on,
-        ));
+        let users = self.find_users();
+        let earlier = std::mem::replace(&mut self.users, users);
         for user in &mut self.users {
             user.files = replicated_names(&self.places, std::mem::take(&mut user.files));
         }
@@ -512,10 +503,11 @@ fn name(process: &Path) -> String {
 }
 
 mod anchor;
+mod blocking_checks;
 mod handle;
 mod invisible_users;
-mod kernel_scan;
 mod observing;
 mod other_modules;
+mod scans;
 mod suspects;
 mod wording;

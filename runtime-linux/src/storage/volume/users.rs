@@ -10,14 +10,12 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fmt, fs,
     path::{Path, PathBuf},
+    sync::{Mutex, PoisonError},
 };
 
 use rustix::fs::{FileType, OFlags};
 
-use super::ways::{
-    AccessPath, FileSystemPlace, MountNamespace, jailed_last, mount_behind, processes,
-    sees_all_mounts,
-};
+use super::ways::{AccessPath, FileSystemPlace, MountNamespace, mount_behind, sees_all_mounts};
 
 /// The name used in messages for a process that is not visible in this PID namespace. Such a
 /// process has the PID zero.
@@ -131,39 +129,35 @@ impl OwnProcesses {
     }
 }
 
-/// Scans all processes. Calls `go_on` before each process, and stops early if it returns `false`.
-pub(super) fn scan(
-    places: &[FileSystemPlace],
-    own: &OwnProcesses,
-    go_on: impl Fn() -> bool,
-) -> Vec<ForeignProcess> {
-    scan_among(jailed_last(processes()).take_while(|_| go_on()), places, own)
+/// One scan of the processes. It reads the mount table of each namespace only once, so it should
+/// get the processes in the order of [`jailed_last`](super::ways::jailed_last).
+pub(super) struct ProcessScan {
+    located: Vec<FileSystemPlace>,
+    namespaces: Mutex<BTreeMap<PathBuf, AccessPaths>>,
 }
 
-fn scan_among(
-    processes: impl Iterator<Item = PathBuf>,
-    places: &[FileSystemPlace],
-    own: &OwnProcesses,
-) -> Vec<ForeignProcess> {
-    let mut known: BTreeMap<PathBuf, AccessPaths> = BTreeMap::new();
-    let mut users = Vec::new();
-    for process in processes {
-        let Some(name) = MountNamespace::name_of(&process) else { continue };
+impl ProcessScan {
+    pub(super) fn new(located: Vec<FileSystemPlace>) -> Self {
+        Self { located, namespaces: Mutex::default() }
+    }
+
+    /// Returns how the process uses the backing directories through the mounts that it sees.
+    pub(super) fn user(&self, process: &Path) -> Option<ForeignProcess> {
+        let known = || self.namespaces.lock().unwrap_or_else(PoisonError::into_inner);
+        let name = MountNamespace::name_of(process)?;
+        let cached = known().get(&name).cloned();
         // One mount table stands for all processes of a namespace, so it must be complete. A
         // process that has just exited has no table, and one in a chroot sees only a part.
-        let Some(ways) = known.get(&name).cloned().or_else(|| {
-            let namespace = MountNamespace::of(&process)?;
-            let ways = ways(places, &namespace);
-            known.extend(sees_all_mounts(&process).then(|| (namespace.name, ways.clone())));
+        let ways = cached.or_else(|| {
+            let namespace = MountNamespace::of(process)?;
+            let ways = ways(&self.located, &namespace);
+            if sees_all_mounts(process) {
+                known().insert(namespace.name, ways.clone());
+            }
             Some(ways)
-        }) else {
-            continue;
-        };
-        if !ways.is_empty() && !own.has(&process) {
-            users.extend(user(process, &ways));
-        }
+        });
+        user(process.to_owned(), &ways.filter(|it| !it.is_empty())?)
     }
-    users
 }
 
 /// Returns the writable access paths to `places`.
@@ -296,6 +290,20 @@ mod tests {
     };
 
     use super::*;
+    use crate::storage::volume::ways::{jailed_last, processes};
+
+    fn scan(places: &[FileSystemPlace], own: &OwnProcesses) -> Vec<ForeignProcess> {
+        scan_among(jailed_last(processes()), places, own)
+    }
+
+    fn scan_among(
+        processes: impl Iterator<Item = PathBuf>,
+        places: &[FileSystemPlace],
+        own: &OwnProcesses,
+    ) -> Vec<ForeignProcess> {
+        let scan = ProcessScan::new(places.to_vec());
+        processes.filter(|it| !own.has(it)).filter_map(|it| scan.user(&it)).collect()
+    }
 
     struct Running(Child);
 
@@ -331,7 +339,7 @@ mod tests {
         let places = [&free, &used].map(|dir| FileSystemPlace::beneath(dir).expect("a place"));
         let descriptor_store = Running::start(|command| command.current_dir(&used));
         let own = OwnProcesses::with_descriptor_store(Some(descriptor_store.0.id()));
-        let users = scan(&places, &own, || true);
+        let users = scan(&places, &own);
         let files = |process: PathBuf| {
             let user = users.iter().find(|user| user.process == process).expect("found");
             assert_eq!(user.directories, BTreeSet::from([1]));
@@ -341,7 +349,7 @@ mod tests {
         assert_eq!(files(writer.process()), [PathBuf::from("file")]);
         assert_eq!(users.len(), 2, "{users:?}");
         drop(writer);
-        assert_eq!(scan(&places, &own, || true).len(), 1);
+        assert_eq!(scan(&places, &own).len(), 1);
     }
 
     #[test]
@@ -356,7 +364,7 @@ mod tests {
         let has_ended = || fs::read_link(inside.process().join("cwd")).is_err();
         crate::storage::volume::testkit::until("the end of the first thread", has_ended);
         let places = [FileSystemPlace::beneath(place.path()).expect("a place")];
-        assert_eq!(scan(&places, &OwnProcesses::with_descriptor_store(None), || true).len(), 1);
+        assert_eq!(scan(&places, &OwnProcesses::with_descriptor_store(None)).len(), 1);
     }
 
     #[test]

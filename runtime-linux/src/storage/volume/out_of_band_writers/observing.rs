@@ -218,7 +218,7 @@ impl ForeignWriterSearch {
     pub(super) fn is_blind(&self) -> bool {
         let is_open = || self.is_exposed && !self.open_paths().is_empty();
         let has_way = || self.has_foreign_writers() || !self.open_elsewhere.is_empty() || is_open();
-        !self.kernel.writers.is_empty()
+        !self.scans.kernel_writers.is_empty()
             || self.links.failure.is_some()
             || self.names.is_none() && has_way()
     }

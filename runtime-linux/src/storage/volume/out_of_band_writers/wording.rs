@@ -49,7 +49,7 @@ impl ForeignWriterSearch {
 
     /// Explains why the copies count as different although no write was observed.
     pub(super) fn unwatchable(&self) -> String {
-        if let Some(writer) = self.kernel.writers.first() {
+        if let Some(writer) = self.scans.kernel_writers.first() {
             return writer.to_string();
         }
         let link = match &self.links.failure {
@@ -80,7 +80,14 @@ impl ForeignWriterSearch {
 
     /// Explains which out-of-band writes can currently go undetected, if any.
     pub(super) fn limitation(&self) -> Option<String> {
-        let text = if self.kernel.is_blocked() {
+        if let Some(process) = self.scans.blocked_process() {
+            return Some(format!(
+                "Havre cannot check whether {} writes to the replicated directories, because that \
+                process is blocked in the kernel: repair or unmount the file system that it uses",
+                named(&process)
+            ));
+        }
+        let text = if self.scans.has_blocked_mount() {
             "Havre cannot check the mounts and loop devices that might write to the replicated \
             directories, because a mounted file system does not respond: repair or unmount it"
         } else if self.names.is_none() || self.coverage.contains(&MappingCoverage::Nothing) {

@@ -907,9 +907,11 @@ fn a_hung_mount_elsewhere_does_not_stop_the_detection() {
     let tested = catch_unwind(AssertUnwindSafe(|| {
         container.keep("rm up && ln -s hung/u up");
         named(&mut pair.source, "a mounted file system does not respond");
-        let dir = pair.source.dir.display();
+        let dir = pair.source.dir.display().to_string();
         container.keep(&format!("unshare --mount sh -c 'umount -l {dir} && echo new >{dir}/f'"));
         resync_after_loss(&mut pair);
+        container.keep(&format!("mkdir {dir}/c && mount -t tmpfs t {dir}/c"));
+        assert!(pair.source.wait_lost().contains("storage that is not replicated"));
     }));
     drop(device);
     crate::fuse::unmount(&hung).expect("unmount");
