@@ -527,9 +527,12 @@ impl Machine for ReplicationTarget {
             TargetInput::Synced { ok } => self.synced(now, ok, out),
             TargetInput::Spoiled { error } => {
                 // Fail even if the stream is disconnected. Otherwise the copy would still count as
-                // in sync, and could resume the stream or take over.
+                // in sync, and could resume the stream or take over. The last sync before a
+                // takeover waits for the latest findings, so they count while the target drains.
                 let counts = self.state == TargetState::Syncing || self.caught_up;
-                if (counts || self.state == TargetState::Following) && !self.has_ended() {
+                if (counts || self.state == TargetState::Following)
+                    && self.state != TargetState::Ended
+                {
                     self.fail(error, out);
                 }
             }

@@ -161,6 +161,18 @@ fn a_copy_that_is_changed_while_the_stream_is_cut_neither_resumes_nor_takes_over
 }
 
 #[test]
+fn a_change_that_is_found_during_a_promotion_fails_it() {
+    let mut bench = Bench::following();
+    bench.input(TargetInput::Command { op: OpId(4), command: TargetCommand::Settle });
+    let actions = bench.input(TargetInput::Spoiled { error: "a shell wrote there".into() });
+    assert!(matches!(
+        &actions[..],
+        [TargetAction::Finished { outcome: Outcome::Failed(_), .. }, _]
+    ));
+    assert_eq!(bench.input(TargetInput::Synced { ok: true }), []);
+}
+
+#[test]
 fn a_change_without_a_sync_request_is_synced_within_the_sync_period() {
     let mut bench = Bench::following();
     bench.receive(12, WORK);

@@ -81,6 +81,8 @@ pub(super) enum ForeignWriterReport {
     Outdated { places: Vec<Location> },
     /// The path of the replicated directory with this index no longer leads to Havre's mount.
     Displaced { number: usize },
+    /// All writes before one call of [`ForeignWriters::catch_up`] have been reported.
+    CaughtUp,
     /// The current out-of-band writers. Replaces the previous `Present` report.
     Present {
         /// A message that names the writers and the remedy, or `None` if there are no writers.
@@ -209,8 +211,8 @@ impl ForeignWriterSearch {
         }
     }
 
-    /// Drops each sender that arrives in `waiters` once all earlier writes have been reported.
-    fn run(mut self, anchors: &SharedAnchors, role: WatchedRole, waiters: &Receiver<Sender<()>>) {
+    /// Answers each message in `waiters` once all earlier writes have been reported.
+    fn run(mut self, anchors: &SharedAnchors, role: WatchedRole, waiters: &Receiver<()>) {
         let list = std::fs::File::open("/proc/self/mountinfo").ok();
         let anchor =
             |(number, path): (usize, &PathBuf)| DirectoryAnchor::new(number, path, self.serves);
@@ -224,7 +226,7 @@ impl ForeignWriterSearch {
         // The first iteration detects mounts that appeared while the paths were being covered.
         let mut mounts_changed = true;
         while !self.halt.is_halted() {
-            let waiting = Vec::from_iter(waiters.try_iter());
+            let waiting = waiters.try_iter().count();
             for lost in anchors.extract_if(.., |anchor| anchor.is_lost()) {
                 self.send_report(ForeignWriterReport::Displaced { number: lost.number });
             }
@@ -236,7 +238,7 @@ impl ForeignWriterSearch {
                 }
                 self.scan_processes();
             }
-            if self.update_invisible_users() || !waiting.is_empty() && self.has_other_ways() {
+            if self.update_invisible_users() || waiting > 0 && self.has_other_ways() {
                 self.scan_processes();
             }
             self.unwatched_since = now;
@@ -253,7 +255,7 @@ impl ForeignWriterSearch {
             // exiting.
             self.report_writes();
             self.present();
-            drop(waiting);
+            (0..waiting).for_each(|_| self.send_report(ForeignWriterReport::CaughtUp));
             let sleep = |span| self.halt.rest(span, list.as_ref());
             let span = until_next(PERIOD);
             mounts_changed =

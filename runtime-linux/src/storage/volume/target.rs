@@ -91,6 +91,8 @@ pub(super) struct TargetDataPath {
     /// finished.
     offline_scan: Option<BackgroundSearch>,
     out_of_band_writers: ForeignWriters,
+    /// Whether a sync waits until the out-of-band writes so far have been reported.
+    is_sync_due: bool,
     quarantine: TargetQuarantine,
     settings: VolumeSettings,
     peer: SourceConnection,
@@ -173,6 +175,7 @@ impl TargetDataPath {
             waiting: VecDeque::new(),
             direct,
             lost_write: None,
+            is_sync_due: false,
             last_writes: vec![None; settings.rfs.directories.len()],
             spare_inputs: Vec::new(),
             ring,
@@ -425,9 +428,9 @@ impl TargetDriver for TargetDataPath {
     }
 
     fn command(&mut self, op: OpId, command: TargetCommand) {
-        // A copy that another process has just changed must not take over.
+        // A copy that another process has just changed must not take over. The command ends with a
+        // sync, which waits for this report. Only this node's own disk can delay it for long.
         self.out_of_band_writers.catch_up();
-        self.take_out_of_band_writers();
         self.input(TargetInput::Command { op, command });
     }
 
@@ -458,6 +461,9 @@ impl TargetDriver for TargetDataPath {
     }
 
     fn sync_all(&mut self) {
+        if self.out_of_band_writers.is_catching_up() {
+            return self.is_sync_due = true;
+        }
         self.direct.wait_for_all();
         self.take_direct_writes();
         if self.lost_write.is_some() {

@@ -5,7 +5,7 @@ use std::{
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
-        mpsc::{Receiver, RecvTimeoutError, Sender, channel},
+        mpsc::{Receiver, RecvTimeoutError, Sender, TryRecvError, channel},
     },
     time::{Duration, Instant},
 };
@@ -13,7 +13,7 @@ use std::{
 use havre_core::replication::record::FileTime;
 use havre_replication::files::{directories::ReplicatedDirectories, dirty_set::DirtySet};
 
-use super::{ForeignWriterReport, ForeignWriterSearch, SharedAnchors};
+use super::{ForeignWriterReport, ForeignWriterSearch, SharedAnchors, scans::PROCESS_PATIENCE};
 use crate::{
     process::waker::Waker,
     storage::{
@@ -27,10 +27,10 @@ use crate::{
     },
 };
 
-/// How long to wait for the thread's first report, for its latest findings, and for its exit. The
+/// How long to wait for the thread's first report, for its last findings, and for its exit. The
 /// waits are limited because the thread may be blocked on a hung file system.
 const FIRST_MAX: Duration = Duration::from_secs(if cfg!(test) { 600 } else { 60 });
-const CATCH_UP_MAX: Duration = Duration::from_secs(1);
+const CATCH_UP_MAX: Duration = PROCESS_PATIENCE.saturating_mul(2);
 const END_MAX: Duration = Duration::from_millis(200);
 
 /// The pause between two verifications, while out-of-band writes can go undetected.
@@ -53,7 +53,11 @@ pub(in crate::storage::volume) enum WatchedRole {
 pub(in crate::storage::volume) struct ForeignWriters {
     reports: Receiver<ForeignWriterReport>,
     halt: Arc<CoveringHalt>,
-    waiters: Sender<Sender<()>>,
+    waiters: Sender<()>,
+    /// The number of calls of [`catch_up`](Self::catch_up) that the thread has not answered.
+    unanswered: usize,
+    /// The number of replicated directories.
+    roots: usize,
     /// The directories with out-of-band writes that no resync has compared yet.
     uncompared: BTreeSet<u8>,
     busy: bool,
@@ -104,6 +108,8 @@ impl ForeignWriters {
             reports,
             halt,
             waiters,
+            unanswered: 0,
+            roots: settings.rfs.directories.len(),
             uncompared: BTreeSet::new(),
             busy,
             first_until,
@@ -123,15 +129,18 @@ impl ForeignWriters {
         self.busy && self.first_until.is_none_or(|until| until > Instant::now())
     }
 
-    /// Waits until the writes so far have been reported. Call this before the roles change, because
-    /// the thread otherwise looks only once a second.
-    pub(in crate::storage::volume) fn catch_up(&self) {
-        let (waiter, done) = channel();
+    /// Asks for a report of the writes so far. Call this before the roles change, because the
+    /// thread otherwise looks only once a second.
+    pub(in crate::storage::volume) fn catch_up(&mut self) {
         // Before the first report, the copies are not in sync anyway.
-        if self.first_until.is_none() && self.waiters.send(waiter).is_ok() {
+        if self.first_until.is_none() && self.waiters.send(()).is_ok() {
+            self.unanswered += 1;
             self.halt.nudge();
-            let _ = done.recv_timeout(CATCH_UP_MAX);
         }
+    }
+
+    pub(in crate::storage::volume) const fn is_catching_up(&self) -> bool {
+        self.unanswered > 0
     }
 
     pub(in crate::storage::volume) fn note_resynchronised(&mut self) {
@@ -139,45 +148,66 @@ impl ForeignWriters {
     }
 
     pub(in crate::storage::volume) fn report(&mut self) -> Option<ForeignWriterReport> {
-        let report = self.reports.try_recv().ok()?;
-        if !matches!(report, ForeignWriterReport::Outdated { .. }) {
-            self.busy = !matches!(report, ForeignWriterReport::Present { busy: false, .. });
-            self.first_until = None;
+        let report = self.reports.try_recv();
+        if report == Err(TryRecvError::Disconnected) {
+            self.unanswered = 0;
         }
-        if let ForeignWriterReport::Written { items, .. } = &report {
-            self.uncompared.extend(items.iter().map(|item| item.place().root));
+        report.ok().inspect(|report| self.note(report))
+    }
+
+    fn note(&mut self, report: &ForeignWriterReport) {
+        match report {
+            ForeignWriterReport::Outdated { .. } => return,
+            ForeignWriterReport::CaughtUp => return self.unanswered -= 1,
+            ForeignWriterReport::Written { items, .. } => {
+                self.uncompared.extend(items.iter().map(|item| item.place().root));
+            }
+            ForeignWriterReport::Displaced { .. } | ForeignWriterReport::Present { .. } => {}
         }
-        Some(report)
+        self.busy = !matches!(report, ForeignWriterReport::Present { busy: false, .. });
+        self.first_until = None;
+    }
+
+    /// Waits for one report, and marks its writes as dirty.
+    fn record_next(
+        &mut self,
+        until: Instant,
+        table: &mut DirtySet,
+    ) -> Result<(), RecvTimeoutError> {
+        let report = self.reports.recv_timeout(until.saturating_duration_since(Instant::now()))?;
+        self.note(&report);
+        if let ForeignWriterReport::Written { items, .. } = report {
+            let regions: Vec<_> = items.into_iter().map(|item| table.id(item)).collect();
+            if let Err(error) = table.persist(&regions) {
+                tracing::error!(%error, "cannot record out-of-band writes in the write-intent log");
+            }
+        }
+        Ok(())
     }
 
     /// Stops detection, and marks the last reported writes as dirty. No more paths are covered
     /// after this call, and the thread soon closes all its descriptors. Also unmounts Havre's
     /// mounts that are no longer at their configured paths, because the caller would not find them.
     ///
-    /// Returns the numbers of the directories whose out-of-band writes the peer lacks.
+    /// Returns the numbers of the directories whose out-of-band writes the peer may lack.
     pub(in crate::storage::volume) fn end(mut self, table: &mut DirtySet) -> BTreeSet<u8> {
-        let mut uncompared = std::mem::take(&mut self.uncompared);
+        let until = Instant::now() + CATCH_UP_MAX;
+        while self.is_catching_up() && self.record_next(until, table).is_ok() {}
+        if self.is_catching_up() {
+            self.uncompared.extend((0..=u8::MAX).take(self.roots));
+        }
         self.halt.halt();
         for mount in self.anchors.get().into_iter().flatten().filter_map(|it| it.stray_mount()) {
             if let Err(error) = elsewhere::unmount(&mount) {
                 tracing::warn!(place = %mount.display(), %error, "cannot unmount this path");
             }
         }
-        let end = Instant::now() + END_MAX;
-        let next = || self.reports.recv_timeout(end.saturating_duration_since(Instant::now()));
+        let until = Instant::now() + END_MAX;
         loop {
-            let recorded = match next() {
-                Ok(ForeignWriterReport::Written { items, .. }) => {
-                    uncompared.extend(items.iter().map(|item| item.place().root));
-                    let regions: Vec<_> = items.into_iter().map(|item| table.id(item)).collect();
-                    table.persist(&regions)
-                }
-                Ok(_) => Ok(()),
-                Err(RecvTimeoutError::Disconnected) => return uncompared,
+            match self.record_next(until, table) {
+                Ok(()) => {}
+                Err(RecvTimeoutError::Disconnected) => return std::mem::take(&mut self.uncompared),
                 Err(RecvTimeoutError::Timeout) => break,
-            };
-            if let Err(error) = recorded {
-                tracing::error!(%error, "cannot record out-of-band writes in the write-intent log");
             }
         }
         // The last report is missing, so the next data path must search for recent changes.
@@ -187,7 +217,7 @@ impl ForeignWriters {
         {
             tracing::error!(%error, "cannot record the shutdown time in the write-intent log");
         }
-        uncompared
+        std::mem::take(&mut self.uncompared)
     }
 }
 

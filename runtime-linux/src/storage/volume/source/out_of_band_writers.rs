@@ -64,6 +64,7 @@ impl SourceDataPath {
                     self.feed(SourceInput::Barred { reason: Some(on_the_primary(&reason)) });
                     self.marked(dirty_regions, reason);
                 }
+                ForeignWriterReport::CaughtUp => {}
                 ForeignWriterReport::Displaced { number } => self.directory_lost(number),
                 ForeignWriterReport::Present { text, busy } => {
                     let reason = text.as_deref().filter(|_| busy).map(on_the_primary);

@@ -60,7 +60,7 @@ impl TargetDataPath {
                     }
                     self.input(TargetInput::Spoiled { error: reason });
                 }
-                ForeignWriterReport::Outdated { .. } => {}
+                ForeignWriterReport::Outdated { .. } | ForeignWriterReport::CaughtUp => {}
                 ForeignWriterReport::Displaced { number } => {
                     let directory = self.settings.rfs.directories[number].dir.clone();
                     self.directory_lost(&directory);
@@ -69,6 +69,11 @@ impl TargetDataPath {
                     self.state.reports.events.extend(out_of_band_writers::event(text, busy))
                 }
             }
+        }
+        if !self.out_of_band_writers.is_catching_up() && std::mem::take(&mut self.is_sync_due) {
+            self.sync_all();
+            self.run();
+            active = true;
         }
         active
     }

@@ -133,6 +133,26 @@ fn a_target_that_was_written_a_moment_ago_does_not_take_over() {
 }
 
 #[test]
+fn a_process_that_blocks_the_scan_neither_hides_a_write_nor_prevents_a_takeover() {
+    need::root();
+    for (command, takes_over) in [("echo stray >f", false), ("true", true)] {
+        let (mut pair, mut shell) = (detecting_pair(), Shell::start("sh", &[]));
+        let (blocker, pipe) = (Shell::start("sh", &[]), pair.target.state.path().join("pipe"));
+        shell.keep(&format!("cd {} && mkfifo {}", pair.target.dir.display(), pipe.display()));
+        begin(&mut pair);
+        // A read of the process's mappings now lasts until the pipe is closed.
+        let maps = format!("/proc/{}/maps", blocker.child.id());
+        let _writer = File::options().read(true).write(true).open(&pipe).expect("open");
+        rustix::mount::mount_bind(&pipe, &maps).expect("mount");
+        shell.keep(command);
+        let outcome = pair.target.ask(VolumeRequest::Settle);
+        // The kernel removes the mount together with the process.
+        drop(blocker);
+        assert_eq!(outcome == Outcome::Done, takes_over, "{outcome:?}");
+    }
+}
+
+#[test]
 fn a_write_that_a_switchover_leaves_behind_is_quarantined() {
     need::root();
     let mut pair = just_written_on(|pair| &pair.source);
