@@ -156,8 +156,15 @@ pub trait DataPathDriver {
                 target.input(TargetInput::AcknowledgeReceipt);
                 Outcome::Done
             }
+            (VolumeRequest::UsePeerRoom, DataPathRole::Source(source)) => {
+                source.state().machine.use_peer_room();
+                Outcome::Done
+            }
             (
-                VolumeRequest::Fence | VolumeRequest::Probe(_) | VolumeRequest::AcknowledgeReceipt,
+                VolumeRequest::Fence
+                | VolumeRequest::Probe(_)
+                | VolumeRequest::AcknowledgeReceipt
+                | VolumeRequest::UsePeerRoom,
                 _,
             ) => Outcome::Done,
             (request, _) => {

@@ -210,6 +210,12 @@ impl ServedFiles {
         let is_last_try = operation.unique.is_none() && self.ending.is_some();
         let is_limited = !is_last_try && self.room.is_scarce(&*handle, payload.len() as u64);
         let (written, result) = if is_limited { as_owner(&*handle, write)? } else { write() };
+        if is_last_try
+            && self.retries.is_left_to_peer
+            && matches!(result, Err(Errno::NOSPC | Errno::DQUOT))
+        {
+            return self.written(operation, operation.payload.len(), Ok(()));
+        }
         if written == 0
             && let Err(error) = result
         {

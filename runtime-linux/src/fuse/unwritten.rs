@@ -41,6 +41,8 @@ pub(super) struct WriteRetries {
     syncs: SyncRequests,
     /// If another pass is wanted, the syncs that wait for that one.
     next: Option<SyncRequests>,
+    /// Whether a repeated write counts as written although the disk refuses it.
+    pub(super) is_left_to_peer: bool,
 }
 
 impl FuseSession {
@@ -60,6 +62,11 @@ impl FuseSession {
         if self.files.tree.has_unwritten() {
             self.files.retries.next.get_or_insert_default();
         }
+    }
+
+    /// Lets the last try of a closing mount succeed in any case, so that the peer gets the data.
+    pub const fn leave_unwritten_to_peer(&mut self) {
+        self.files.retries.is_left_to_peer = true;
     }
 
     pub fn is_retrying(&self) -> bool {

@@ -23,6 +23,17 @@ pub(super) enum ClosingStep {
 }
 
 impl ReplicationSource {
+    /// Prepares for changes that only the target stores. No dirty region is cleared from now on, so
+    /// the next resync makes the copies equal, whichever node is primary then.
+    pub const fn use_peer_room(&mut self) {
+        (self.uses_peer_room, self.config.syncs_prove) = (true, false);
+    }
+
+    /// Returns whether a write that the full local disk refuses may be reported as applied.
+    pub const fn ships_refused_writes(&self) -> bool {
+        self.uses_peer_room && matches!(self.mode, SourceState::InSync)
+    }
+
     pub(super) fn close(
         &mut self,
         now: Instant,

@@ -162,6 +162,7 @@ impl MountedDirectories {
             | VolumeRequest::ReportActivity
             | VolumeRequest::Precopy(_)
             | VolumeRequest::Settle
+            | VolumeRequest::UsePeerRoom
             | VolumeRequest::AcknowledgeReceipt
             | VolumeRequest::Probe(_) => {}
         }

@@ -32,6 +32,13 @@ impl SourceDataPath {
 
     pub(super) fn written_back(&mut self) {
         self.is_written_back = true;
+        if self.state.machine.ships_refused_writes() {
+            self.sessions.iter_mut().for_each(FuseSession::leave_unwritten_to_peer);
+            self.warn_of_unwritten(
+                "has unsynced changes that the full disk refused; they are sent to the secondary, \
+                 and are kept if it takes over",
+            );
+        }
         self.sessions.iter_mut().for_each(FuseSession::retry_unwritten);
     }
 
@@ -42,16 +49,19 @@ impl SourceDataPath {
         }
         self.is_written_back = false;
         let Some((op, command)) = self.closing.take() else { return false };
-        let lost = Vec::from_iter(self.sessions.iter_mut().flat_map(FuseSession::unwritten_files));
-        for (index, path) in lost.iter().enumerate().take(NAMED_FILES_MAX) {
-            let (path, number, count) = (path.display(), index + 1, lost.len());
-            self.state.reports.events.push(VolumeEvent::Warning(format!(
-                "{path} has lost changes that were never synced, because the disk is still full \
-                 (file {number} of {count})"
-            )));
-        }
+        self.warn_of_unwritten(
+            "has lost changes that were never synced, because the disk is still full",
+        );
         self.settle_times();
         self.input(SourceInput::Command { op, command });
         true
+    }
+
+    fn warn_of_unwritten(&mut self, fate: &str) {
+        let files = Vec::from_iter(self.sessions.iter_mut().flat_map(FuseSession::unwritten_files));
+        for (path, number) in files.iter().zip(1..=NAMED_FILES_MAX) {
+            let text = format!("{} {fate} (file {number} of {})", path.display(), files.len());
+            self.state.reports.events.push(VolumeEvent::Warning(text));
+        }
     }
 }

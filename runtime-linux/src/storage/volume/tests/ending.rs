@@ -181,6 +181,31 @@ fn a_stop_writes_the_mapped_pages_that_a_full_disk_had_refused() {
 }
 
 #[test]
+fn a_target_with_room_gets_the_refused_pages_and_a_resync_in_either_direction_ends_equal() {
+    need::root();
+    for takes_over in [true, false] {
+        let disk = SmallDisk::new(16 << 20);
+        let mut pair = served_from(&disk);
+        drop(fill(&disk, 100_000));
+        Mapped::new(&pair.source.path("mapped")).file.sync_all().expect_err("the disk is full");
+        pair.source.ask_ok(VolumeRequest::UsePeerRoom);
+        pair.source.ask_ok(VolumeRequest::Close { clean: true });
+        pair.target.ask_ok(VolumeRequest::Close { clean: false });
+        let content = fs::read(pair.target.path("mapped")).expect("read");
+        assert_eq!(content.iter().filter(|byte| **byte != 0).count(), PAGES);
+        if takes_over {
+            pair.swap_roles();
+        }
+        pair.serve();
+        fs::remove_file(pair.source.path("filler")).expect("unlink");
+        pair.admit(false);
+        pair.follow();
+        pair.in_sync();
+        pair.assert_equal_at_the_end();
+    }
+}
+
+#[test]
 fn what_a_process_writes_during_a_stop_is_kept_or_refused() {
     const RECORD: usize = 512;
     need::root();
