@@ -4,6 +4,7 @@
 use super::{EVALUATE_PERIOD, Mirror, MirrorAction, MirrorMode, trouble::SLOW_RETRY_PERIOD};
 use crate::{
     event::Actor,
+    generation::{Relation, compare},
     machine::Out,
     module::{
         decide::{Decision, RoleFacts, decide},
@@ -13,6 +14,7 @@ use crate::{
     quorum::policy::PolicyKind,
     status::{Phase, State, WaitReason},
     time::Instant,
+    wire::message::MirrorSummary,
 };
 
 /// If the peer has priority, a node waits this many heartbeat timeouts for the peer to become
@@ -59,7 +61,7 @@ impl Mirror {
             waited_too_long: self.settings.policy == PolicyKind::Lease
                 && self.shown() == (State::Wait, Phase::NotReady)
                 && now >= self.runner.since + self.settings.timeout * WAIT_LIMIT,
-            lost_primary_in_sync: self.search.lost_primary_in_sync,
+            lost_primary_in_sync: self.search.lost_primary_in_sync || self.has_yielded_in_vain(),
         });
         match self.restrained(self.limit_to_possible(decision)) {
             // Insert the module's name, so that users can copy the commands in the message.
@@ -69,6 +71,19 @@ impl Mirror {
             }
             decision => decision,
         }
+    }
+
+    /// Returns whether the peer was last heard before it accepted the role of a switchover. It
+    /// needs this node's consent unless the network is cut, so this node is in the same position as
+    /// an in-sync secondary that has lost its primary.
+    fn has_yielded_in_vain(&self) -> bool {
+        let own = &self.runner.record_writer.durable().lineage;
+        let is_unchanged =
+            |it: &MirrorSummary| !it.serving && compare(own, &it.lineage) == Relation::Same;
+        self.search.yield_until != Instant::ZERO
+            && self.settings.failover
+            && !self.outdated
+            && self.peer.summary.as_ref().is_some_and(is_unchanged)
     }
 
     /// Re-evaluates which role a waiting module should take.
