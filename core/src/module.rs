@@ -311,6 +311,20 @@ impl Module {
         (role, self.watch.starts())
     }
 
+    /// Returns where this module needs the modules that it depends on.
+    pub fn need_as_dependent(&self) -> mirror::DependentNeed {
+        match &self.kind {
+            MirrorOrFarm::Mirror(pair) => pair.need_as_dependent(),
+            MirrorOrFarm::Farm(_) => mirror::DependentNeed::Anywhere,
+        }
+    }
+
+    pub fn set_need_of_dependents(&mut self, need: mirror::DependentNeed) {
+        if let MirrorOrFarm::Mirror(pair) = &mut self.kind {
+            pair.set_need_of_dependents(need);
+        }
+    }
+
     /// Tells a mirror whether the witness responds to this node.
     pub fn note_reach(&mut self, witness: bool) {
         if let MirrorOrFarm::Mirror(pair) = &mut self.kind {

@@ -354,9 +354,9 @@ impl Node {
     }
 
     /// A checker may watch another module on this node. This function passes the state of each
-    /// watched module to the modules that watch it.
+    /// watched module to the modules that watch it, and their needs back to it.
     fn update_neighbours(&mut self, now: Instant, out: &mut Out<Effect>) {
-        let mut updates = Vec::new();
+        let (mut updates, mut needs) = (Vec::new(), Vec::new());
         for (id, module) in &self.modules {
             for name in module.neighbours() {
                 let of_name = |(_, setup): &(&ModuleId, &ModuleSetup)| setup.name == name;
@@ -365,8 +365,13 @@ impl Node {
                 if let Some((role, starts)) = self.modules.get(other).map(|it| it.readiness(module))
                 {
                     updates.push((*id, name.to_owned(), role, starts));
+                    needs.push((*other, module.need_as_dependent()));
                 }
             }
+        }
+        for (id, module) in &mut self.modules {
+            let own = needs.iter().filter(|(of, _)| of == id).map(|(_, need)| *need);
+            module.set_need_of_dependents(own.max().unwrap_or_default());
         }
         for (id, name, role, starts) in updates {
             if let Some(module) = self.modules.get_mut(&id) {

@@ -143,8 +143,8 @@ fn a_reinstalled_secondary_keeps_its_promise_not_to_take_over() {
     assert_eq!(w.status(B).module, MODULE);
 }
 
-#[test]
-fn a_mirror_replicates_beside_its_dependency_and_runs_where_that_runs() {
+/// Returns a pair whose first mirror depends on the mirror `m2`. Both run on node `a`.
+fn dependent_pair() -> TestCluster {
     let mut setup = ClusterSetup { modules: 2, ..mirror(Policy::Lease) };
     setup.checks.failover.handle_time = Duration::from_secs(2);
     setup.checks.checkers.push(CheckerConfig {
@@ -159,6 +159,27 @@ fn a_mirror_replicates_beside_its_dependency_and_runs_where_that_runs() {
     let mut w = TestCluster::new(setup);
     w.play("expect = 'm2 a PRIM Ready, m2 b SECOND Ready', within = '15s'");
     w.become_pair();
+    w
+}
+
+#[test]
+fn a_dependency_moves_to_the_only_node_where_its_dependent_can_run() {
+    dependent_pair().play(
+        r#"
+        order = "a", do = "stop"
+        hold = "m2 a PRIM Ready", for = "10s"
+        expect = "m2 b PRIM Ready, b ALONE Ready", within = "20s"
+        order = "a", do = "start"
+        expect = "b PRIM Ready, a SECOND Ready", within = "20s"
+        order = "nodes", do = "stop"
+        hold = "m2 b PRIM Ready", for = "60s"
+        "#,
+    );
+}
+
+#[test]
+fn a_mirror_replicates_beside_its_dependency_and_runs_where_that_runs() {
+    let mut w = dependent_pair();
     assert_eq!(verdict(&w, &[A, B]).protection, Protection::Protected);
     for (on, protection) in [(false, Protection::Unprotected), (true, Protection::Protected)] {
         w.ask(B, Command::Switch { module: SECOND, switch: MaintenanceSwitch::Failover, on });

@@ -28,6 +28,7 @@ mod call;
 mod command;
 mod consent;
 mod deferral;
+mod dependents;
 mod directory;
 mod edition;
 mod failback;
@@ -86,7 +87,10 @@ use self::{
     mode::{Admission, Following, FollowingProgress, MirrorMode, RoleSearch, SecondaryProgress},
     settings::PreferredPrimary,
 };
-pub use self::{parting::MirrorRestraint, placement::NetworkReach, settings::MirrorSettings};
+pub use self::{
+    dependents::DependentNeed, parting::MirrorRestraint, placement::NetworkReach,
+    settings::MirrorSettings,
+};
 
 #[derive(Debug, Clone)]
 pub enum MirrorInput {
@@ -269,6 +273,7 @@ pub struct Mirror {
     idle_until: Option<Instant>,
     /// Why the application must not start, although this node may be secondary.
     dependency: Option<WaitReason>,
+    need_of_dependents: DependentNeed,
 }
 
 /// The interval at which a waiting module re-evaluates its role.
@@ -334,6 +339,7 @@ impl Mirror {
             handicapped_since: None,
             idle_until: None,
             dependency: None,
+            need_of_dependents: DependentNeed::Anywhere,
             settings,
         }
     }
@@ -539,6 +545,7 @@ impl Mirror {
                 self.primary_heard(now, out);
                 self.reconnect_if_uncounted(now);
                 self.return_to_preferred(now, out);
+                self.join_dependents(now, out);
             }
             _ => {}
         }

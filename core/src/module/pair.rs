@@ -211,6 +211,14 @@ impl MirrorModule {
         self.mirror.can_take_over()
     }
 
+    pub fn need_as_dependent(&self) -> mirror::DependentNeed {
+        self.mirror.need_as_dependent()
+    }
+
+    pub const fn set_need_of_dependents(&mut self, need: mirror::DependentNeed) {
+        self.mirror.set_need_of_dependents(need);
+    }
+
     /// Updates what the mirror knows of the networks.
     pub fn note_reach(&mut self, witness: bool) {
         let all_links = self.link_names.iter().all(|(link, _)| self.membership.link_up(*link));

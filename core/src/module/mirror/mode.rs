@@ -81,6 +81,8 @@ pub(super) struct RoleSearch {
 /// A secondary's timers for reconnecting and for a switchover.
 #[derive(Debug, Clone, Default, serde::Serialize, serde::Deserialize)]
 pub(super) struct Following {
+    /// Since when a dependent mirror needs the running application on this node.
+    pub(super) needed_since: Option<Instant>,
     /// The time at which to reconnect to the primary.
     pub(super) again_at: Option<Instant>,
     /// The deadline by which the primary must hand over its role in a switchover.

@@ -18,10 +18,10 @@ use crate::{
 
 /// How long a handicap must last. If it hits both nodes, the secondary notices it within this time:
 /// it needs up to 5 s for a full disk, and up to 13 s for a silent witness.
-const HANDICAP_DELAY: Duration = Duration::from_secs(15);
+pub(super) const HANDICAP_DELAY: Duration = Duration::from_secs(15);
 
 /// The same, if the secondary may be unable to start the application. Only a try can tell.
-const DOUBTFUL_DELAY: Duration = Duration::from_mins(5);
+pub(super) const DOUBTFUL_DELAY: Duration = Duration::from_mins(5);
 
 /// What this node reaches.
 #[derive(Debug, Clone, Copy, Default, serde::Serialize, serde::Deserialize)]
@@ -29,6 +29,12 @@ pub struct NetworkReach {
     pub witness: bool,
     /// Whether the peer's heartbeats arrive on every network.
     pub all_links: bool,
+}
+
+/// Returns the cause of a switchover that `finding` has led to.
+pub(super) fn comparison(finding: String) -> Actor {
+    let (detector, resources) = ("the comparison of the nodes".to_owned(), vec![finding]);
+    Actor::Detected(Box::new(Cause { detector, rule: None, resources, count: 0, max: 0 }))
 }
 
 impl Mirror {
@@ -123,9 +129,7 @@ impl Mirror {
             return;
         };
         if now >= *self.handicapped_since.get_or_insert(now) + delay {
-            let (detector, resources) = ("the comparison of the nodes".to_owned(), vec![handicap]);
-            let cause = Cause { detector, rule: None, resources, count: 0, max: 0 };
-            let by = Actor::Detected(Box::new(cause));
+            let by = comparison(handicap);
             if may_move && !self.peer.flow_is_down {
                 return self.hand_over(now, by, out);
             }

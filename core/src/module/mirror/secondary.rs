@@ -3,8 +3,8 @@
 //! failover.
 
 use super::{
-    FOLLOW_PERIOD, FollowingProgress, Mirror, MirrorAction, MirrorMode, MirrorRecordPurpose,
-    PreferredPrimary, SWAP_LIMIT, failback::FailureSequel,
+    DependentNeed, FOLLOW_PERIOD, FollowingProgress, Mirror, MirrorAction, MirrorMode,
+    MirrorRecordPurpose, PreferredPrimary, SWAP_LIMIT, failback::FailureSequel,
 };
 use crate::{
     event::{Actor, EventKind, ModuleAction},
@@ -198,7 +198,8 @@ impl Mirror {
     /// heartbeats cause regular calls.
     pub(super) fn return_to_preferred(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
         let is_due = self.mode == (MirrorMode::Secondary { data: FollowingProgress::Ready })
-            && now >= self.peer.alive_since + self.settings.timeout * STABLE_TIMEOUTS;
+            && now >= self.peer.alive_since + self.settings.timeout * STABLE_TIMEOUTS
+            && self.need_of_dependents != DependentNeed::Peer;
         if !is_due || !std::mem::take(&mut self.following.is_preferred) {
             return;
         }

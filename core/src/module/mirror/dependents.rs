@@ -1,0 +1,86 @@
+//! Moves a mirror to the node where a mirror that depends on it can run.
+//!
+//! A dependent application runs only beside its dependency. If it has failed on that node, its own
+//! failover therefore needs a switchover of the dependency.
+//!
+//! Source: docs/adr/0030-protection-without-staff.md
+
+use super::{
+    Mirror, MirrorAction, MirrorMode, SWAP_LIMIT,
+    placement::{DOUBTFUL_DELAY, HANDICAP_DELAY, comparison},
+};
+use crate::{
+    event::{EventKind, ModuleAction},
+    machine::Out,
+    module::runner::ModuleKind,
+    status::{Phase, State},
+    time::Instant,
+};
+
+/// Where a dependent mirror needs its dependency. Among several needs, the greatest wins, so two
+/// dependents never pull it back and forth.
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    Default,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    serde::Serialize,
+    serde::Deserialize,
+)]
+pub enum DependentNeed {
+    #[default]
+    Anywhere,
+    /// The dependent is down, but may yet start on the peer, or has failed on this node before.
+    PerhapsThisNode,
+    ThisNode,
+    Peer,
+}
+
+impl Mirror {
+    pub fn need_as_dependent(&self) -> DependentNeed {
+        let Some(peer) = self.summary() else { return DependentNeed::Anywhere };
+        let is_stranded = matches!(&self.mode, MirrorMode::Waiting(it) if self.dependency.as_ref() == Some(it))
+            && self.runner.held.is_none()
+            && self.settings.failover
+            && !(peer.serving || peer.started);
+        let is_peer_out = peer.state == State::Stop || !peer.failover;
+        match is_stranded {
+            true if is_peer_out && self.takeover_failure == Default::default() => {
+                DependentNeed::ThisNode
+            }
+            true => DependentNeed::PerhapsThisNode,
+            false if peer.state != State::Stop && !self.can_take_over() => DependentNeed::Peer,
+            false => DependentNeed::Anywhere,
+        }
+    }
+
+    pub const fn set_need_of_dependents(&mut self, need: DependentNeed) {
+        self.need_of_dependents = need;
+    }
+
+    /// Requests a switchover if a dependent needs it. The primary's heartbeats cause regular calls.
+    pub(super) fn join_dependents(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
+        let since = self.following.needed_since.take().unwrap_or(now);
+        let delay = match self.need_of_dependents {
+            DependentNeed::ThisNode => HANDICAP_DELAY,
+            DependentNeed::PerhapsThisNode => DOUBTFUL_DELAY,
+            DependentNeed::Anywhere | DependentNeed::Peer => return,
+        };
+        // While this application is starting, its dependents are rightly down.
+        let may_move = self.summary().is_some_and(|it| it.phase == Phase::Ready && it.failover)
+            && self.can_take_over()
+            && self.handicap().is_none()
+            && self.dependency.is_none();
+        if may_move && now >= since + delay {
+            let by = comparison("a module that depends on this one can run only here".into());
+            self.notify(EventKind::ActionCalled { action: ModuleAction::Swap, by }, out);
+            self.following.swap_until = Some(now + SWAP_LIMIT);
+        } else if may_move {
+            self.following.needed_since = Some(since);
+        }
+    }
+}
