@@ -37,6 +37,7 @@ const POLL_PERIOD: Duration = Duration::from_millis(250);
 /// The copy is given up after this many failures. Each is followed by a pause.
 const FAILURES_MAX: u32 = 3;
 const FAILURE_PAUSE: Duration = Duration::from_secs(5);
+const CANCEL_LIMIT: Duration = Duration::from_mins(1);
 
 /// A move whose data are being copied. The cluster's layout has not changed yet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -136,7 +137,9 @@ pub(super) async fn make_way(console: &Console, edit: &LayoutEdit) -> Result<boo
         is_done &= nodes.len() == present.len() && present.iter().all(|it| nodes.contains(it));
     }
     let mut pending = console.state::<MembersState>().pending_move.subscribe();
-    let left = pending.wait_for(|it| it.as_ref().is_none_or(|it| !it.is_cancelled)).await?.clone();
+    let ended = pending.wait_for(|it| it.as_ref().is_none_or(|it| !it.is_cancelled));
+    let late = "the cancelled move has not ended yet: check that all nodes respond, and try again";
+    let left = timeout(CANCEL_LIMIT, ended).await.context(late)??.clone();
     let Some(PendingMove { module, node, .. }) = left.filter(|_| !is_done) else {
         return Ok(is_done);
     };
