@@ -2,7 +2,7 @@
 
 use havre_lab::machines::pair::PairSetup;
 
-use crate::console_support::ConsoleSite;
+use crate::console_support::{ConsoleSite, comes_true};
 
 #[test]
 fn a_drill_is_begun_scheduled_and_reported_and_faults_are_predicted() {
@@ -24,6 +24,8 @@ fn a_drill_is_begun_scheduled_and_reported_and_faults_are_predicted() {
     site.open(1, "/modules/demo/drill").wait_for_text("The drill has passed");
 
     page.go(&site.url(0, "/modules/demo/whatif"));
-    page.wait_for_text("node1 loses power");
+    // The simulation has the lowest priority, so on a busy machine the console allows ten minutes.
+    let has_result = || comes_true(|| page.text().contains("node1 loses power"));
+    assert!((0..10).any(|_| has_result()), "{}", page.text());
     page.inspect("whatif");
 }

@@ -1,7 +1,7 @@
 //! Tests two things that SafeKit's scripts rely on, on a real pair: the virtual host name and the
 //! bandwidth resources. Needs root.
 
-use std::{fs, os::unix::fs::PermissionsExt};
+use std::{fs, os::unix::fs::PermissionsExt, time::{Duration, Instant}};
 
 use havre_core::status::State;
 
@@ -25,7 +25,7 @@ fn scripts_get_the_virtual_host_name_and_the_bandwidth_is_measured() {
     let (folder, data) = (site.path("shop"), site.path("data").display().to_string());
     let text = format!(
         "<safe><service mode='mirror'><heart pulse='100ms' timeout='4s'><heartbeat name='net0'/>\
-         </heart><rfs reiallowedbw='4096'><replicated dir='{data}'/></rfs><user/><vhost>\
+         </heart><rfs reiallowedbw='1024'><replicated dir='{data}'/></rfs><user/><vhost>\
          <virtualhostname name='shop.example' envfile='vhostenv'/></vhost></service></safe>"
     );
     let files = [("conf/userconfig.xml", &*text), ("bin/start_prim", SCRIPT)];
@@ -36,29 +36,38 @@ fn scripts_get_the_virtual_host_name_and_the_bandwidth_is_measured() {
         fs::set_permissions(path, fs::Permissions::from_mode(0o755)).expect("the test owns it");
     }
     let real = site.shell(0, "uname -n").trim().to_owned();
-    let write =
-        |name: &str| format!("head -c 3M /dev/urandom >{data}/{name} && sync {data}/{name}");
-    site.shell(0, &write("old"));
+    let write = |mib: u32| {
+        site.shell(0, &format!("head -c {mib}M /dev/urandom >{data}/file && sync {data}/file"));
+    };
+    // At the allowed rate, the resync lasts until its figures have been seen.
+    write(64);
     site.does(0, &format!("module install {}", folder.display()));
     site.does(0, "module config -m shop");
     site.does(0, "prim -m shop");
     site.reaches(0, "shop", &[State::Alone]);
     site.commands(1, "second -m shop");
-    site.whole("shop");
 
     let kib = |node, name: &str| -> u64 {
         let printed = site.does(node, &format!("get -m shop -r rfs.{name}_bandwidth"));
         printed.trim().parse().expect(&printed)
     };
-    // 3 MiB within the window of 3 s are 1024 KiB/s.
-    let shows = |figures: &[(usize, &str)]| {
-        let is_there = |&(node, name): &(usize, &str)| (700..2200).contains(&kib(node, name));
-        until(|| figures.iter().all(is_there).then_some(()), || site.does(0, "-H * state -v"));
-    };
-    shows(&[(0, "rei"), (0, "netout"), (1, "netin")]);
+    let state = || site.does(0, "-H * state -v");
+    for (node, name) in [(0, "rei"), (0, "netout"), (1, "netin")] {
+        until(|| (700..2200).contains(&kib(node, name)).then_some(()), state);
+    }
     assert_eq!((kib(0, "rep"), kib(1, "rei")), (0, 0));
-    site.shell(0, &write("new"));
-    shows(&[(0, "rep")]);
+    write(0);
+    site.whole("shop");
+    // 3 MiB within the window of 3 s are 1024 KiB/s. A reading may come too late to see them.
+    let mut written: Option<Instant> = None;
+    let shows_write = || {
+        if written.is_none_or(|at| at.elapsed() > Duration::from_secs(4)) {
+            write(3);
+            written = Some(Instant::now());
+        }
+        (700..2200).contains(&kib(0, "rep")).then_some(())
+    };
+    until(shows_write, state);
     assert!(site.does(0, "state -v").contains("rfs.rep_bandwidth is "));
 
     let seen = |node, script: &str| {
