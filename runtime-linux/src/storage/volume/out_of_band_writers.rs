@@ -78,7 +78,7 @@ pub(super) enum ForeignWriterReport {
         reason: String,
     },
     /// The kernel's cache of these entries may be stale. Only a source has such a cache.
-    Outdated { places: Vec<Location> },
+    Outdated { places: BTreeSet<Location> },
     /// The path of the replicated directory with this index no longer leads to Havre's mount.
     Displaced { number: usize },
     /// All writes before one call of [`ForeignWriters::catch_up`] have been reported.
@@ -387,7 +387,9 @@ impl ForeignWriterSearch {
     fn report_outdated(&self, since: FileTime) {
         if self.serves {
             let places = entries_changed_since(&self.places, since, || !self.halt.is_halted());
-            self.send_report(ForeignWriterReport::Outdated { places });
+            self.send_report(ForeignWriterReport::Outdated {
+                places: places.into_iter().collect(),
+            });
         }
     }
 

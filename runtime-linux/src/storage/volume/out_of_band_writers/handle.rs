@@ -147,12 +147,23 @@ impl ForeignWriters {
         self.uncompared.clear();
     }
 
-    pub(in crate::storage::volume) fn report(&mut self) -> Option<ForeignWriterReport> {
-        let report = self.reports.try_recv();
-        if report == Err(TryRecvError::Disconnected) {
-            self.unanswered = 0;
+    /// Returns the reports that have arrived, without repetitions. A lasting writer causes reports
+    /// without end, so handling them one by one could keep the data path from all other work.
+    pub(in crate::storage::volume) fn take_reports(&mut self) -> Vec<ForeignWriterReport> {
+        let mut reports = Vec::new();
+        loop {
+            match self.reports.try_recv() {
+                Ok(report) => {
+                    self.note(&report);
+                    merge(&mut reports, report);
+                }
+                Err(TryRecvError::Empty) => return reports,
+                Err(TryRecvError::Disconnected) => {
+                    self.unanswered = 0;
+                    return reports;
+                }
+            }
         }
-        report.ok().inspect(|report| self.note(report))
     }
 
     fn note(&mut self, report: &ForeignWriterReport) {
@@ -224,5 +235,40 @@ impl ForeignWriters {
 impl Drop for ForeignWriters {
     fn drop(&mut self) {
         self.halt.halt();
+    }
+}
+
+fn merge(reports: &mut Vec<ForeignWriterReport>, report: ForeignWriterReport) {
+    use ForeignWriterReport::Outdated;
+    match (reports.iter_mut().find(|it| matches!(it, Outdated { .. })), report) {
+        (Some(Outdated { places }), Outdated { places: more }) => places.extend(more),
+        (_, report) => {
+            // Keep the later one, because the last report decides whether a target is admitted.
+            reports.retain(|earlier| *earlier != report);
+            reports.push(report);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use havre_core::replication::record::Location;
+
+    use super::{ForeignWriterReport::*, *};
+
+    #[test]
+    fn the_reports_of_a_lasting_writer_do_not_pile_up() {
+        let place = |name: u8| Location::new(0, [name]);
+        let written = Written { items: Vec::new(), reason: "a loop device".into() };
+        let (quiet, mut reports) = (Present { text: None, busy: false }, Vec::new());
+        for name in *b"abab" {
+            for report in
+                [Outdated { places: [place(name)].into() }, written.clone(), quiet.clone()]
+            {
+                merge(&mut reports, report);
+            }
+        }
+        merge(&mut reports, written.clone());
+        assert_eq!(reports, [Outdated { places: b"ab".map(place).into() }, quiet, written]);
     }
 }

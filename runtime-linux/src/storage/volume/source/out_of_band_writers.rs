@@ -44,7 +44,7 @@ impl SourceDataPath {
     /// continue.
     pub(super) fn take_out_of_band_writers(&mut self) -> bool {
         let mut active = false;
-        while let Some(report) = self.out_of_band_writers.report() {
+        for report in self.out_of_band_writers.take_reports() {
             active = true;
             match report {
                 ForeignWriterReport::Outdated { places } => {
@@ -53,7 +53,10 @@ impl SourceDataPath {
                         let paths = Vec::from_iter(here.map(|place| &place.path[..]));
                         if !paths.is_empty() {
                             let directory = &self.directories[usize::from(root)];
-                            session.outdate(&paths, &system_mounts::points_on(directory));
+                            // The search reads every namespace, and the root alone needs none.
+                            let points = paths.iter().any(|path| !path.is_empty());
+                            let points = points.then(|| system_mounts::points_on(directory));
+                            session.outdate(&paths, &points.unwrap_or_default());
                         }
                     }
                 }

@@ -46,7 +46,7 @@ impl TargetDataPath {
     /// Marks out-of-band writes as dirty, and triggers a resync of them.
     pub(super) fn take_out_of_band_writers(&mut self) -> bool {
         let mut active = false;
-        while let Some(report) = self.out_of_band_writers.report() {
+        for report in self.out_of_band_writers.take_reports() {
             active = true;
             match report {
                 ForeignWriterReport::Written { items, reason } => {
