@@ -11,7 +11,7 @@ use std::{
     path::Path,
     sync::atomic::{AtomicBool, Ordering},
     thread,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use havre_core::{effect::ModuleCommand, status::State};
@@ -197,7 +197,16 @@ fn a_mapping_of_the_host_is_found_although_the_application_writes_to_the_same_fi
         assert!(comes_true(|| [0, 1].map(first_byte) == [kept; 2]), "{name}");
         pair.wait_until_whole(LIMIT).expect("both serve");
     }
-    wait_for_output(&pair, 0, &["state"], "outside Havre's container");
+    wait_for_output(&pair, 0, &["log"], "outside Havre's container");
+    // The idle mapping on the secondary must not end each resync anew.
+    let mut broken = Instant::now();
+    let stays_whole = || {
+        if pair.wait_until_whole(Duration::ZERO).is_err() {
+            broken = Instant::now();
+        }
+        broken.elapsed() > Duration::from_secs(6)
+    };
+    assert!(comes_true(stays_whole));
 }
 
 #[test]

@@ -1,9 +1,11 @@
 //! Runs the [`InvisibleUserWatch`] on a separate thread, because its walks may take long.
 
 use std::{
+    collections::{BTreeMap, BTreeSet},
     ffi::OsString,
     os::unix::ffi::OsStringExt as _,
-    sync::{Arc, mpsc::channel},
+    path::PathBuf,
+    sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc::channel},
     time::Duration,
 };
 
@@ -14,6 +16,15 @@ use crate::storage::volume::watch::{InvisibleUse, InvisibleUserWatch, is_in_cont
 
 /// The pause before a failed watch starts again.
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
+
+/// Returns the files that were last found in use, for each module's list of directories.
+///
+/// A new watch starts from them, because it needs seconds to find them again. They would then count
+/// as written, and end the resync. Each new attempt starts a new watch, so none would last.
+fn last_used() -> MutexGuard<'static, BTreeMap<Vec<PathBuf>, BTreeSet<Location>>> {
+    static FILES: Mutex<BTreeMap<Vec<PathBuf>, BTreeSet<Location>>> = Mutex::new(BTreeMap::new());
+    FILES.lock().unwrap_or_else(PoisonError::into_inner)
+}
 
 impl ForeignWriterSearch {
     /// Starts the watch if it is needed and possible.
@@ -37,14 +48,18 @@ impl ForeignWriterSearch {
         let thread = std::thread::Builder::new().name("havre-invisible".into()).spawn(watch);
         self.invisible.is_incomplete = thread.is_err();
         self.invisible_reports = thread.ok().map(|_| reports);
+        self.invisible.files = last_used().get(&self.directories).cloned().unwrap_or_default();
     }
 
     /// Takes the latest report. Returns whether it names other files than the previous one.
     pub(super) fn update_invisible_users(&mut self) -> bool {
         let latest = self.invisible_reports.as_ref().and_then(|reports| reports.try_iter().last());
-        latest.is_some_and(|it| {
-            std::mem::replace(&mut self.invisible, it).files != self.invisible.files
-        })
+        let Some(mut latest) = latest else { return false };
+        if !latest.is_settled && !latest.is_incomplete {
+            latest.files.extend(self.invisible.files.iter().cloned());
+        }
+        last_used().insert(self.directories.clone(), latest.files.clone());
+        std::mem::replace(&mut self.invisible, latest).files != self.invisible.files
     }
 
     /// Returns one entry that stands for all processes outside the container.

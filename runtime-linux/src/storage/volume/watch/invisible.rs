@@ -64,6 +64,8 @@ pub(in crate::storage::volume) struct InvisibleUse {
     pub(in crate::storage::volume) files: BTreeSet<Location>,
     /// Whether they may have other files open too.
     pub(in crate::storage::volume) is_incomplete: bool,
+    /// Whether the files that were open when the watch began have been tested often enough.
+    pub(in crate::storage::volume) is_settled: bool,
 }
 
 #[derive(Default)]
@@ -102,11 +104,13 @@ impl InvisibleUserWatch {
         let mut watch = Self { group, places: with_excluded(places)?, suspects, linked };
         watch.suspect_all(halt)?;
         let linked_max = watch.linked.len() + NEW_LINKS_MAX;
+        let mut undecided = Vec::from_iter(watch.suspects.keys().cloned());
         while !halt.is_halted() && watch.linked.len() <= linked_max {
             watch.test_suspects()?;
             let files = watch.locate_used(halt)?;
             let is_incomplete = watch.suspects.values().any(|it| it.untested > UNTESTED_MAX);
-            report(InvisibleUse { files, is_incomplete });
+            undecided.retain(|file| watch.suspects.get(file).is_some_and(|it| it.used < USED_MIN));
+            report(InvisibleUse { files, is_incomplete, is_settled: undecided.is_empty() });
             let span = if watch.suspects.is_empty() { until_next(2 * PERIOD) } else { PERIOD };
             watch.group.rest(span, |span| halt.rest(span, None));
         }
