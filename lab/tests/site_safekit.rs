@@ -1,7 +1,11 @@
 //! Tests two things that SafeKit's scripts rely on, on a real pair: the virtual host name and the
 //! bandwidth resources. Needs root.
 
-use std::{fs, os::unix::fs::PermissionsExt, time::{Duration, Instant}};
+use std::{
+    fs,
+    os::unix::fs::PermissionsExt,
+    time::{Duration, Instant},
+};
 
 use havre_core::status::State;
 

@@ -96,7 +96,7 @@ impl HiddenAccessScan {
             .collect();
         let (mut user, mut listed) = (ForeignProcess::new(process), None);
         for link in links {
-            // Use cached attributes only, because a lazily unmounted file system is often a hung one.
+            // Use cached attributes only, because a lazily unmounted file system often hangs.
             let mask = StatxFlags::MNT_ID | StatxFlags::TYPE;
             let Ok(about) = rustix::fs::statx(CWD, &link, AtFlags::STATX_DONT_SYNC, mask) else {
                 continue;

@@ -238,6 +238,9 @@ impl ForeignWriterSearch {
                 }
                 self.scan_processes();
             }
+            if waiting > 0 {
+                self.scan_mounts(Arc::new(KernelTables::read()), scans::LAST_SCAN_TIMEOUT);
+            }
             if self.update_invisible_users() || waiting > 0 && self.has_other_ways() {
                 self.scan_processes();
             }
@@ -296,10 +299,7 @@ impl ForeignWriterSearch {
             self.names = NameWatch::new(&self.places).ok();
         }
         self.watch_invisible_users();
-        let tables = KernelTables::recent(PERIOD / 2);
-        self.open_elsewhere = elsewhere::uncovered(&tables.namespaces, &self.located);
-        self.scan_kernel(tables, PERIOD / 4);
-        self.is_exposed |= !self.open_elsewhere.is_empty();
+        self.scan_mounts(KernelTables::recent(PERIOD / 2), PERIOD / 4);
         // Watches do not report memory mappings, so the processes must be scanned too.
         if self.has_other_ways() || self.links.watch.is_some() || self.scans.lacks_process {
             self.bare.retain(|bare| bare.process.exists());
@@ -314,6 +314,12 @@ impl ForeignWriterSearch {
                 || !self.open_elsewhere.is_empty()
                 || !self.open_paths().is_empty();
         }
+    }
+
+    fn scan_mounts(&mut self, tables: Arc<KernelTables>, timeout: Duration) {
+        self.open_elsewhere = elsewhere::uncovered(&tables.namespaces, &self.located);
+        self.scan_kernel(tables, timeout);
+        self.is_exposed |= !self.open_elsewhere.is_empty();
     }
 
     fn has_foreign_writers(&self) -> bool {

@@ -82,16 +82,16 @@ impl<K: Ord + Clone + Send + 'static, V: Clone + Send + 'static> BlockingChecks<
         }
     }
 
-    /// Waits until the round has ended, or has not advanced for `patience`.
-    pub(super) fn wait(&self, patience: Duration) {
+    /// Waits until the round has ended, or has not advanced for `timeout`.
+    pub(super) fn wait(&self, timeout: Duration) {
         loop {
             let progress = self.shared.lock();
             let (is_waiting, idle) = (!progress.waiting.is_empty(), progress.advanced.elapsed());
             let is_running = progress.running_since.values().any(|at| *at >= self.round_begun);
             if is_waiting && idle >= STALL {
                 self.add_thread(progress);
-            } else if (is_waiting || is_running) && idle < patience {
-                drop(self.shared.thread_ended.wait_timeout(progress, STALL.min(patience - idle)));
+            } else if (is_waiting || is_running) && idle < timeout {
+                drop(self.shared.thread_ended.wait_timeout(progress, STALL.min(timeout - idle)));
             } else {
                 return;
             }

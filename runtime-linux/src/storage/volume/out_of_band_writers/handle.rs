@@ -13,7 +13,7 @@ use std::{
 use havre_core::replication::record::FileTime;
 use havre_replication::files::{directories::ReplicatedDirectories, dirty_set::DirtySet};
 
-use super::{ForeignWriterReport, ForeignWriterSearch, SharedAnchors, scans::PROCESS_PATIENCE};
+use super::{ForeignWriterReport, ForeignWriterSearch, SharedAnchors, scans::PROCESS_TIMEOUT};
 use crate::{
     process::waker::Waker,
     storage::{
@@ -30,7 +30,7 @@ use crate::{
 /// How long to wait for the thread's first report, for its last findings, and for its exit. The
 /// waits are limited because the thread may be blocked on a hung file system.
 const FIRST_MAX: Duration = Duration::from_secs(if cfg!(test) { 600 } else { 60 });
-const CATCH_UP_MAX: Duration = PROCESS_PATIENCE.saturating_mul(2);
+const CATCH_UP_MAX: Duration = PROCESS_TIMEOUT.saturating_mul(2);
 const END_MAX: Duration = Duration::from_millis(200);
 
 /// The pause between two verifications, while out-of-band writes can go undetected.
@@ -187,7 +187,8 @@ impl ForeignWriters {
     ) -> Result<(), RecvTimeoutError> {
         let report = self.reports.recv_timeout(until.saturating_duration_since(Instant::now()))?;
         self.note(&report);
-        if let ForeignWriterReport::Written { items, .. } = report {
+        if let ForeignWriterReport::Written { items, reason } = report {
+            tracing::warn!(reason, "the role has ended with writes that were not replicated");
             let regions: Vec<_> = items.into_iter().map(|item| table.id(item)).collect();
             if let Err(error) = table.persist(&regions) {
                 tracing::error!(%error, "cannot record out-of-band writes in the write-intent log");

@@ -13,7 +13,9 @@ use crate::storage::volume::{
 /// A check that takes longer than this is reported as blocked.
 pub(super) const DURATION_MAX: Duration = SCAN_PERIOD.saturating_mul(6);
 /// How long a scan waits for one process. Its result otherwise counts from the next scan on.
-pub(super) const PROCESS_PATIENCE: Duration = Duration::from_secs(5);
+pub(super) const PROCESS_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a change of role waits for one loop device or mount.
+pub(super) const LAST_SCAN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// `None` stands for one of Havre's own processes.
 type ProcessFinding = Option<(Option<ForeignProcess>, HiddenAccess)>;
@@ -40,20 +42,20 @@ impl MachineScans {
         self.processes.blocked_for(DURATION_MAX)
     }
 
-    pub(super) fn update_kernel_writers(&mut self, patience: Duration) {
-        self.kernel.wait(patience);
+    pub(super) fn update_kernel_writers(&mut self, timeout: Duration) {
+        self.kernel.wait(timeout);
         self.kernel_writers =
             self.kernel.results().into_values().filter_map(|it| it.writer).collect();
     }
 }
 
 impl ForeignWriterSearch {
-    pub(super) fn scan_kernel(&mut self, tables: Arc<KernelTables>, patience: Duration) {
+    pub(super) fn scan_kernel(&mut self, tables: Arc<KernelTables>, timeout: Duration) {
         let (places, located) = (self.places.clone(), self.located.clone());
         let search =
             KernelWriterSearch { tables, places, located, directories: self.directories.clone() };
         self.scans.kernel.begin(search.checks(self.scans.kernel.results()));
-        self.scans.update_kernel_writers(patience);
+        self.scans.update_kernel_writers(timeout);
     }
 
     /// Returns the visible processes that can write to a backing directory. Reading the mappings of
@@ -72,7 +74,7 @@ impl ForeignWriterSearch {
         };
         let checks = &mut self.scans.processes;
         checks.begin(jailed_last(processes()).map(|it| (it.clone(), check(it))).collect());
-        checks.wait(PROCESS_PATIENCE);
+        checks.wait(PROCESS_TIMEOUT);
         self.scans.lacks_process = checks.blocked_for(Duration::ZERO).is_some();
         let users = checks.results().into_values().flatten().flat_map(|(open, hidden)| {
             [open, hidden.user(&self.places, self.links.watch.as_mut())]

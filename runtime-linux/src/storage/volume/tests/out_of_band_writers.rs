@@ -133,6 +133,20 @@ fn a_target_that_was_written_a_moment_ago_does_not_take_over() {
 }
 
 #[test]
+fn a_target_with_a_new_loop_device_does_not_take_over() {
+    need::root();
+    need::programs(&["losetup"]);
+    let (mut pair, mut shell) = (detecting_pair(), Shell::start("sh", &[]));
+    write_synced(&pair.source.path("image"), &pattern(1 << 20, 1));
+    begin(&mut pair);
+    let attach = "umount -l $0 && losetup --find --show $0/image";
+    shell.keep(&format!("device=$(unshare -m sh -c '{attach}' {})", pair.target.dir.display()));
+    let outcome = pair.target.ask(VolumeRequest::Settle);
+    shell.keep("losetup --detach $device");
+    assert!(matches!(outcome, Outcome::Failed(_)), "{outcome:?}");
+}
+
+#[test]
 fn a_process_that_blocks_the_scan_neither_hides_a_write_nor_prevents_a_takeover() {
     need::root();
     for (command, takes_over) in [("echo stray >f", false), ("true", true)] {
