@@ -477,9 +477,6 @@ pub enum VolumeRequest {
     ReportActivity,
     /// A step of the copy that precedes a move. It runs immediately, like `Fence`.
     Precopy(PrecopyRequest),
-    /// On a source that is about to close: the peer has room for the cached data that the full
-    /// local disk refuses, so send it those data.
-    UsePeerRoom,
 }
 
 /// One test of the storage. A disk is tested with a small write and a sync. The data path is tested

@@ -168,8 +168,6 @@ pub struct ReplicationSource {
     parted: bool,
     /// Whether the module wants to know of the application's next request.
     reports_activity: bool,
-    /// Whether the target may hold changes that the local disk has refused.
-    uses_peer_room: bool,
     connected: bool,
     /// The most recently negotiated version of the stream.
     protocol: u16,
@@ -212,7 +210,6 @@ impl ReplicationSource {
             barred: None,
             parted: false,
             reports_activity: false,
-            uses_peer_room: false,
             connected: false,
             protocol: 0,
             session: 0,

@@ -52,6 +52,8 @@ pub const STREAM_PROTOCOL_HOLES: u16 = 4;
 pub const STREAM_PROTOCOL_VERIFY: u16 = 5;
 /// The first version that has the resync steps `Outline`, `Shrink` and `Vacate`.
 pub const STREAM_PROTOCOL_PRUNING: u16 = 6;
+/// The first version that has [`ToTarget::RoomWanted`] and [`ToSource::Room`].
+pub const STREAM_PROTOCOL_ROOM: u16 = 6;
 /// The oldest version of the stream that this release supports.
 pub const STREAM_PROTOCOL_OLDEST: u16 = 1;
 /// The maximum size of a frame's header.
@@ -142,6 +144,8 @@ pub enum ToSource {
     SizesWanted,
     /// The reply to a [`StreamElement::Verify`], in a format that the data paths define.
     Verified(#[serde(with = "super::record::bytes")] Vec<u8>),
+    /// The reply to [`ToTarget::RoomWanted`], for the fullest of the target's file systems.
+    Room { free_bytes: u64 },
 }
 
 /// The messages from the source to the target.
@@ -181,6 +185,8 @@ pub enum ToTarget {
     /// its own write-intent log. The target's log is a safeguard: if the source is restored from a
     /// snapshot, the source's log loses its recent entries.
     Marked { items: Vec<ItemKey>, cleared: bool },
+    /// A closing source has cached data that its own disk refuses, and asks for the free space.
+    RoomWanted,
 }
 
 /// Splits items into several messages, so that no message exceeds the limits on the number and size

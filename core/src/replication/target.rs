@@ -256,8 +256,8 @@ impl ReplicationTarget {
             ToTarget::Progress(progress) => {
                 out.push(TargetAction::Event(VolumeEvent::Progress(progress)));
             }
-            // The data path itself requests the sizes and handles the reply.
-            ToTarget::Sizes(_) => {}
+            // The data path itself deals with sizes and free space.
+            ToTarget::Sizes(_) | ToTarget::RoomWanted => {}
             ToTarget::Marked { .. } if active(Mutant::SourceDirtyRegionsForgotten) => {}
             ToTarget::Marked { items, cleared: false } => out.push(TargetAction::Mark(items)),
             ToTarget::Marked { items, cleared: true } => out.push(TargetAction::Unmark(items)),

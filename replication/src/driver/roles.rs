@@ -156,15 +156,8 @@ pub trait DataPathDriver {
                 target.input(TargetInput::AcknowledgeReceipt);
                 Outcome::Done
             }
-            (VolumeRequest::UsePeerRoom, DataPathRole::Source(source)) => {
-                source.state().machine.use_peer_room();
-                Outcome::Done
-            }
             (
-                VolumeRequest::Fence
-                | VolumeRequest::Probe(_)
-                | VolumeRequest::AcknowledgeReceipt
-                | VolumeRequest::UsePeerRoom,
+                VolumeRequest::Fence | VolumeRequest::Probe(_) | VolumeRequest::AcknowledgeReceipt,
                 _,
             ) => Outcome::Done,
             (request, _) => {

@@ -102,6 +102,8 @@ pub trait SourceDriver {
 
     /// Handles the target's reply to a verification request.
     fn verified(&mut self, body: &[u8]) -> Result<(), ReplicationError>;
+    /// Handles the target's reply to [`ToTarget::RoomWanted`].
+    fn room_reported(&mut self, _free_bytes: u64) {}
     /// Handles the target's request for the size of the source's copy. The target asks before it
     /// allows its own copy to be replaced.
     fn sizes_wanted(&mut self) -> Result<(), ReplicationError> {
@@ -260,6 +262,10 @@ fn translate<D: SourceDriver + ?Sized>(
         ToSource::Answer { item, body } => driver.step_answered(&item, &body).map(|()| None),
         ToSource::Verified(body) => driver.verified(&body).map(|()| None),
         ToSource::SizesWanted => driver.sizes_wanted().map(|()| None),
+        ToSource::Room { free_bytes } => {
+            driver.room_reported(free_bytes);
+            Ok(None)
+        }
         ToSource::Failed { reason } => {
             let error = ReplicationError::Peer(reason);
             driver.event(VolumeEvent::Trouble { reason: error.to_string() });

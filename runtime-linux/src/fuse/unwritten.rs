@@ -64,9 +64,14 @@ impl FuseSession {
         }
     }
 
-    /// Lets the last try of a closing mount succeed in any case, so that the peer gets the data.
-    pub const fn leave_unwritten_to_peer(&mut self) {
+    /// Makes a last try on a closing mount. It succeeds in any case, so the peer gets the data.
+    pub fn leave_unwritten_to_peer(&mut self) {
         self.files.retries.is_left_to_peer = true;
+        self.retry_unwritten();
+    }
+
+    pub const fn unwritten_bytes(&self) -> u64 {
+        self.files.tree.unwritten_bytes() as u64
     }
 
     pub fn is_retrying(&self) -> bool {

@@ -82,11 +82,6 @@ impl Mirror {
         }
     }
 
-    pub(super) fn has_only_peer_room(&self) -> bool {
-        self.storage.lack_of_room().is_some()
-            && self.summary().and_then(|it| it.fitness).is_some_and(|peer| peer.has_room)
-    }
-
     /// Describes why clients are better served by the peer, if they are.
     pub(super) fn handicap(&self) -> Option<String> {
         self.handicap_beside(self.summary()?.fitness.filter(|it| it.can_start)?)

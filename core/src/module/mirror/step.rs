@@ -94,9 +94,6 @@ impl ModuleKind for Mirror {
     ) -> Option<Awaited> {
         match step {
             ProcedureStep::Volume(request) => {
-                if *request == (VolumeRequest::Close { clean: true }) && self.has_only_peer_room() {
-                    self.volume(VolumeRequest::UsePeerRoom, out);
-                }
                 Some(Awaited::Command(self.volume(request.clone(), out)))
             }
             ProcedureStep::Commit(generation) => {

@@ -5,7 +5,13 @@ use super::{
     GenerationRecord, ReplicationSource, RequestDisposition, SourceAction, SourceHealth,
     SourceState,
 };
-use crate::{effect::Outcome, ids::OpId, machine::Out, time::Instant};
+use crate::{
+    effect::Outcome, ids::OpId, machine::Out, replication::stream::STREAM_PROTOCOL_ROOM,
+    time::Instant,
+};
+
+/// Space for the changes that the target has received but not yet applied.
+const ROOM_MARGIN_BYTES: u64 = 16 << 20;
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Closing {
@@ -23,15 +29,18 @@ pub(super) enum ClosingStep {
 }
 
 impl ReplicationSource {
-    /// Prepares for changes that only the target stores. No dirty region is cleared from now on, so
-    /// the next resync makes the copies equal, whichever node is primary then.
-    pub const fn use_peer_room(&mut self) {
-        (self.uses_peer_room, self.config.syncs_prove) = (true, false);
+    pub const fn can_ask_for_room(&self) -> bool {
+        matches!(self.mode, SourceState::InSync) && self.protocol >= STREAM_PROTOCOL_ROOM
     }
 
-    /// Returns whether a write that the full local disk refuses may be reported as applied.
-    pub const fn ships_refused_writes(&self) -> bool {
-        self.uses_peer_room && matches!(self.mode, SourceState::InSync)
+    /// Decides whether the target gets `bytes` of cached writes that the full local disk refuses.
+    /// If so, they may be reported as applied. No dirty region is cleared from then on, so the next
+    /// resync makes the copies equal, whichever node is primary then.
+    pub const fn use_peer_room(&mut self, bytes: u64, free_bytes: u64) -> bool {
+        // A target that runs full could not take over, and these writes are not acknowledged.
+        let fits = self.can_ask_for_room() && free_bytes >= 2 * bytes + ROOM_MARGIN_BYTES;
+        self.config.syncs_prove &= !fits;
+        fits
     }
 
     pub(super) fn close(

@@ -101,6 +101,15 @@ fn protocol_1_has_these_bytes() {
 }
 
 #[test]
+fn the_question_for_room_has_these_bytes() {
+    let room = ToSource::Room { free_bytes: 300 };
+    round_trip(&room);
+    round_trip(&ToTarget::RoomWanted);
+    assert_eq!(golden(&[ToTarget::RoomWanted]), ["07"]);
+    assert_eq!(golden(&[room]), ["07fb2c01"]);
+}
+
+#[test]
 fn protocol_3_adds_these_bytes() {
     let sizes = ToTarget::Sizes(vec![CopySize { files: 2, bytes: 300, is_partial: true }]);
     round_trip(&ToSource::SizesWanted);

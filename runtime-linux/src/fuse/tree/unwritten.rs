@@ -30,6 +30,10 @@ impl InodeTree {
         self.unwritten.bytes > 0
     }
 
+    pub(in crate::fuse) const fn unwritten_bytes(&self) -> usize {
+        self.unwritten.bytes
+    }
+
     /// Returns a flag from which another thread can learn whether there are such data.
     pub(in crate::fuse) fn watch_unwritten(&self) -> Arc<AtomicBool> {
         Arc::clone(&self.unwritten.exist)

@@ -112,8 +112,7 @@ pub(super) struct SourceDataPath {
     next_ticket: u32,
     /// The command to stop, which waits here until the kernel has written back its cache.
     closing: Option<(OpId, SourceCommand)>,
-    /// Whether the kernel has written back its cache for the command in `closing`.
-    is_written_back: bool,
+    write_back: closing::WriteBackStage,
     trust: SyncTrust,
     direct: DirectWriter<AdmittedOperation>,
     flushing: Flushing,
@@ -183,7 +182,7 @@ impl SourceDataPath {
                     free: Vec::new(),
                     next_ticket: 0,
                     closing: None,
-                    is_written_back: false,
+                    write_back: closing::WriteBackStage::Unfinished,
                     trust: settings.trust.clone(),
                     direct,
                     flushing: Flushing::new(FlushRing::new(waker)),
@@ -309,6 +308,7 @@ impl SourceDataPath {
         let machine = machine.min(self.copying.paused_until.unwrap_or(machine));
         let machine = machine.min(self.verification.deadline().unwrap_or(machine));
         let machine = machine.min(self.files.refresh.deadline().unwrap_or(machine));
+        let machine = machine.min(self.write_back.deadline().unwrap_or(machine));
         machine.min(self.settle_at.unwrap_or(machine)).min(self.peer.deadline())
     }
 

@@ -375,6 +375,11 @@ impl TargetDataPath {
                 }
             }
             ToTarget::Sizes(sizes) => self.compare_sizes(&sizes),
+            ToTarget::RoomWanted => {
+                let all = self.places().roots().map(|root| root.free_bytes().unwrap_or(0));
+                let free_bytes = all.min().unwrap_or(0);
+                self.peer.send(&ToSource::Room { free_bytes });
+            }
             other => {
                 if let ToTarget::Accept { protocol, .. } = other {
                     self.quarantine.protocol = protocol;

@@ -162,7 +162,6 @@ impl MountedDirectories {
             | VolumeRequest::ReportActivity
             | VolumeRequest::Precopy(_)
             | VolumeRequest::Settle
-            | VolumeRequest::UsePeerRoom
             | VolumeRequest::AcknowledgeReceipt
             | VolumeRequest::Probe(_) => {}
         }

@@ -201,6 +201,10 @@ impl SourceDriver for SourceDataPath {
         self.verification.answered(clock::now(), body)
     }
 
+    fn room_reported(&mut self, free_bytes: u64) {
+        self.use_peer_room(free_bytes);
+    }
+
     fn sizes_wanted(&mut self) -> Result<(), ReplicationError> {
         self.copying.measure_directories();
         Ok(())

@@ -20,7 +20,7 @@ use rustix::{
 };
 
 use super::{
-    Pair, ended,
+    Pair, TestVolume, ended,
     faults::SmallDisk,
     pattern,
     room::{fill, served_from},
@@ -188,7 +188,6 @@ fn a_target_with_room_gets_the_refused_pages_and_a_resync_in_either_direction_en
         let mut pair = served_from(&disk);
         drop(fill(&disk, 100_000));
         Mapped::new(&pair.source.path("mapped")).file.sync_all().expect_err("the disk is full");
-        pair.source.ask_ok(VolumeRequest::UsePeerRoom);
         pair.source.ask_ok(VolumeRequest::Close { clean: true });
         pair.target.ask_ok(VolumeRequest::Close { clean: false });
         let content = fs::read(pair.target.path("mapped")).expect("read");
@@ -203,6 +202,23 @@ fn a_target_with_room_gets_the_refused_pages_and_a_resync_in_either_direction_en
         pair.in_sync();
         pair.assert_equal_at_the_end();
     }
+}
+
+#[test]
+fn a_target_without_room_for_the_refused_pages_still_takes_over() {
+    need::root();
+    let [disk, other] = [16 << 20, 17 << 20].map(SmallDisk::new);
+    let mut pair = served_from(&disk);
+    let (contract, peer) = (BarrierAcknowledgement::Durable, pair.target.settings.peer);
+    pair.target = TestVolume::new(other.mount.clone(), contract, WriteMode::Back, peer);
+    pair.standalone();
+    pair.admit(true);
+    pair.follow();
+    pair.in_sync();
+    drop(fill(&disk, 100_000));
+    Mapped::new(&pair.source.path("mapped")).file.sync_all().expect_err("the disk is full");
+    pair.source.ask_ok(VolumeRequest::Close { clean: true });
+    pair.target.ask_ok(VolumeRequest::Settle);
 }
 
 #[test]
