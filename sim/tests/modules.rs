@@ -7,7 +7,7 @@ use havre_core::{
     checks_record::MaintenanceSwitch,
     config::{
         checker::{CheckerKind, ModuleChecker},
-        module::{CheckAction, CheckerClass, CheckerConfig, ModuleConfig},
+        module::{CheckAction, CheckerClass, CheckerConfig, ModuleConfig, StartFailure},
     },
     effect::{Command, ModuleCommand},
     event::EventKind,
@@ -146,6 +146,8 @@ fn a_reinstalled_secondary_keeps_its_promise_not_to_take_over() {
 /// Returns a pair whose first mirror depends on the mirror `m2`. Both run on node `a`.
 fn dependent_pair() -> TestCluster {
     let mut setup = ClusterSetup { modules: 2, ..mirror(Policy::Lease) };
+    setup.restart_limit.on_start_failure = StartFailure::Stop;
+    setup.restart_limit.retry = Some(Duration::from_secs(5));
     setup.checks.failover.handle_time = Duration::from_secs(2);
     setup.checks.checkers.push(CheckerConfig {
         ident: "m2".to_owned(),
@@ -167,12 +169,23 @@ fn a_dependency_moves_to_the_only_node_where_its_dependent_can_run() {
     dependent_pair().play(
         r#"
         order = "a", do = "stop"
-        hold = "m2 a PRIM Ready", for = "10s"
         expect = "m2 b PRIM Ready, b ALONE Ready", within = "20s"
         order = "a", do = "start"
         expect = "b PRIM Ready, a SECOND Ready", within = "20s"
         order = "nodes", do = "stop"
         hold = "m2 b PRIM Ready", for = "60s"
+        "#,
+    );
+}
+
+#[test]
+fn both_mirrors_move_if_the_dependent_cannot_start_beside_its_dependency() {
+    dependent_pair().play(
+        r#"
+        script = "a", fault = "start fails", times = 50
+        order = "a", do = "swap"
+        expect = "m2 b PRIM Ready, b PRIM Ready, a SECOND Ready", within = "60s"
+        hold = "m2 b PRIM Ready, b PRIM Ready", for = "60s"
         "#,
     );
 }
@@ -202,7 +215,7 @@ fn a_mirror_replicates_beside_its_dependency_and_runs_where_that_runs() {
         order = "b", do = "stop"
         after = "3s", write = "a"
         after = "1s", order = "a", module = "m2", do = "swap"
-        after = "10s", order = "b", do = "start"
+        after = "1s", order = "b", do = "start"
         expect = "b PRIM Ready, a SECOND Ready", within = "40s"
         "#,
     );

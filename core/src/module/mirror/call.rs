@@ -77,7 +77,10 @@ impl Mirror {
         self.runner.held.as_ref().is_some_and(|reason| *reason != WaitReason::Transition)
             || !self.is_healthy()
             || self.no_address.is_some()
-            || self.dependency.is_some() && matches!(self.mode, MirrorMode::Waiting(_))
+            // An outdated copy must count as available, so that a failback resynchronises it.
+            || self.dependency.is_some()
+                && matches!(self.mode, MirrorMode::Waiting(_))
+                && self.up_to_date()
     }
 
     /// Returns why the application cannot start on this node, although the node can replicate.

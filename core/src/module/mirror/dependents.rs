@@ -5,9 +5,11 @@
 //!
 //! Source: docs/adr/0030-protection-without-staff.md
 
+use std::time::Duration;
+
 use super::{
     Mirror, MirrorAction, MirrorMode, SWAP_LIMIT,
-    placement::{DOUBTFUL_DELAY, HANDICAP_DELAY, comparison},
+    placement::{DOUBTFUL_DELAY, comparison},
 };
 use crate::{
     event::{EventKind, ModuleAction},
@@ -16,6 +18,9 @@ use crate::{
     status::{Phase, State},
     time::Instant,
 };
+
+/// It outlasts a stop of both nodes, but ends before the peer retries with the shipped settings.
+const MOVE_DELAY: Duration = Duration::from_secs(2);
 
 /// Where a dependent mirror needs its dependency. Among several needs, the greatest wins, so two
 /// dependents never pull it back and forth.
@@ -43,7 +48,8 @@ pub enum DependentNeed {
 impl Mirror {
     pub fn need_as_dependent(&self) -> DependentNeed {
         let Some(peer) = self.summary() else { return DependentNeed::Anywhere };
-        let is_stranded = matches!(&self.mode, MirrorMode::Waiting(it) if self.dependency.as_ref() == Some(it))
+        let waits = self.dependency.clone().is_some_and(|it| self.mode == MirrorMode::Waiting(it));
+        let is_stranded = waits
             && self.runner.held.is_none()
             && self.settings.failover
             && !(peer.serving || peer.started);
@@ -66,7 +72,7 @@ impl Mirror {
     pub(super) fn join_dependents(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
         let since = self.following.needed_since.take().unwrap_or(now);
         let delay = match self.need_of_dependents {
-            DependentNeed::ThisNode => HANDICAP_DELAY,
+            DependentNeed::ThisNode => MOVE_DELAY,
             DependentNeed::PerhapsThisNode => DOUBTFUL_DELAY,
             DependentNeed::Anywhere | DependentNeed::Peer => return,
         };
