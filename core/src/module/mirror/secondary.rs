@@ -199,7 +199,7 @@ impl Mirror {
     pub(super) fn return_to_preferred(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
         let is_due = self.mode == (MirrorMode::Secondary { data: FollowingProgress::Ready })
             && now >= self.peer.alive_since + self.settings.timeout * STABLE_TIMEOUTS
-            && self.need_of_dependents != DependentNeed::Peer;
+            && self.need_of_dependents == DependentNeed::Anywhere;
         if !is_due || !std::mem::take(&mut self.following.is_preferred) {
             return;
         }
