@@ -148,7 +148,12 @@ struct OfflineChangeScan {
     due: Vec<DuePart>,
     found: BTreeSet<DirtyItem>,
     everything: bool,
+    edited: BTreeSet<u8>,
+    on_edits: Option<EditHandler>,
 }
+
+/// Receives the numbers of the replicated directories in which files were written or created.
+pub(super) type EditHandler = Box<dyn FnOnce(&BTreeSet<u8>) + Send>;
 
 impl OfflineChangeScan {
     fn new(places: ReplicatedDirectories, known: KnownCopyState) -> Self {
@@ -157,18 +162,20 @@ impl OfflineChangeScan {
         let everything = !same || time(ClockId::Realtime) < known.until;
         let due =
             places.tops().map(|place| DuePart::Directory { place, above_changed: false }).collect();
-        Self { places, known, due, found: BTreeSet::new(), everything }
+        let (found, edited, on_edits) = Default::default();
+        Self { places, known, due, found, everything, edited, on_edits }
     }
 
     /// Continues the scan for about `span`. Returns whether the scan has finished.
     fn go_on(&mut self, span: Duration) -> bool {
         let end = Instant::now() + span;
         while !self.everything && !self.due.is_empty() {
-            let Self { places, known, due, found, everything } = self;
+            let Self { places, known, due, found, everything, edited, .. } = self;
             let parts = due.split_off(due.len().saturating_sub(PARTS_MAX));
             for findings in scan_parts(parts, places, known, end) {
                 due.extend(findings.due);
                 found.extend(findings.changed);
+                edited.extend(findings.edited);
                 *everything |= findings.is_unreadable || found.len() > FOUND_MAX;
             }
             if Instant::now() >= end {
@@ -180,6 +187,9 @@ impl OfflineChangeScan {
 
     /// Marks the changed items as dirty, and removes the timestamp from the write-intent log.
     fn mark(self, table: &mut DirtySet) -> Vec<DirtyRegionId> {
+        if let Some(on_edits) = self.on_edits.filter(|_| !self.edited.is_empty()) {
+            on_edits(&self.edited);
+        }
         let dirty_regions: Vec<DirtyRegionId> = if self.everything {
             vec![DirtyRegionId::EVERYTHING]
         } else {
@@ -285,10 +295,12 @@ impl BackgroundSearch {
         table: &mut DirtySet,
         places: &ReplicatedDirectories,
         waker: &Arc<Waker>,
+        on_edits: Option<EditHandler>,
     ) -> Option<Self> {
         let known = &KnownCopyState::decode(table.known()?)?;
         let foreground_limit = foreground_limit(known);
         let mut search = OfflineChangeScan::new(places.clone(), known.clone());
+        search.on_edits = on_edits;
         if search.go_on(foreground_limit) {
             search.mark(table);
             return None;

@@ -155,7 +155,7 @@ impl SourceDataPath {
                     syncs_prove: settings.trust.holds(),
                     ..SourceConfig::new(settings.module, settings.signature, rfs, bytes)
                 };
-                let offline_scan = BackgroundSearch::begin(&mut table, &places, waker);
+                let offline_scan = BackgroundSearch::begin(&mut table, &places, waker, None);
                 let intent = Intent::recovered(table.dirty_regions());
                 let rng = Rng::new(settings.seed ^ clock::now().as_nanos());
                 let machine = ReplicationSource::new(config, generation, intent, rng);

@@ -144,7 +144,9 @@ impl TargetDataPath {
             settings.rfs.directories.iter().for_each(|dir| readonly::uncover(&dir.dir));
             return Err((table, VolumeError::Unsynced));
         }
-        let offline_scan = BackgroundSearch::begin(&mut table, applier.places(), waker);
+        let on_edits = duty::for_offline_edits(settings, &table, generation);
+        let offline_scan = BackgroundSearch::begin(&mut table, applier.places(), waker, on_edits);
+        quarantine.adopt_wider_duty(settings, applier.places());
         let (link, signature) =
             settings.link().renewed().unwrap_or((settings.link(), settings.signature));
         let config = TargetConfig {
@@ -157,15 +159,11 @@ impl TargetDataPath {
         let mut state = TargetDriverState::new(ReplicationTarget::new(config, clock::now()));
         let setup = verification::setup(settings, applier.places(), waker);
         state.reports.events = repair.unwrap_or_default();
+        let writers = ForeignWriters::begin(settings, applier.places(), waker, WatchedRole::Target);
         Ok(Self {
             state,
             offline_scan,
-            out_of_band_writers: ForeignWriters::begin(
-                settings,
-                applier.places(),
-                waker,
-                WatchedRole::Target,
-            ),
+            out_of_band_writers: writers,
             verification: TargetVerification::new(setup),
             frozen: frozen::keeper(settings, applier.places(), waker),
             files: FileTarget::new(table, applier),
@@ -238,7 +236,9 @@ impl TargetDataPath {
             | self.take_searched_dirty_regions();
         if let Some(offline_scan) = &self.offline_scan {
             let ended = offline_scan.ended(&mut self.files.dirty).is_some();
-            self.offline_scan.take_if(|_| ended);
+            if self.offline_scan.take_if(|_| ended).is_some() {
+                self.quarantine.adopt_wider_duty(&self.settings, self.files.applier.places());
+            }
             active |= ended;
         } else if !self.waits() {
             self.handle_timeout(now);

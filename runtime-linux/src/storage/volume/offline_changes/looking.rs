@@ -4,6 +4,7 @@
 //! for each million entries. The scan is therefore split into parts, which several threads process.
 
 use std::{
+    collections::BTreeSet,
     ffi::{CStr, CString},
     io,
     mem::MaybeUninit,
@@ -15,13 +16,13 @@ use std::{
 
 use havre_core::replication::{
     item::{DirtyItem, REGION_BYTES},
-    record::Location,
+    record::{FileTime, Location},
 };
 use havre_replication::{
     files::directories::ReplicatedDirectories,
     fs::{OpenFor, is_absent},
 };
-use rustix::fs::{AtFlags, FileType, RawDir, Stat};
+use rustix::fs::{AtFlags, FileType, RawDir, Stat, StatxFlags, StatxTimestamp};
 
 use super::KnownCopyState;
 use crate::storage::volume::fs::descriptor;
@@ -55,6 +56,8 @@ pub(super) struct Findings {
     /// out.
     pub(super) due: Vec<DuePart>,
     pub(super) is_unreadable: bool,
+    /// The replicated directories in which something was written or created.
+    pub(super) edited: BTreeSet<u8>,
 }
 
 /// Scans parts until the time `end`. Always scans at least one part.
@@ -133,6 +136,7 @@ impl Scanner<'_> {
             // The directory may have been moved here. Its contents would then still have their old
             // times, so the whole tree counts as changed.
             self.findings.changed.push(DirtyItem::Tree { directory: directory.clone() });
+            self.findings.edited.extend(is_edited(dir, c".", self.known).then_some(directory.root));
             return Ok(());
         }
         if changed {
@@ -197,6 +201,9 @@ impl Scanner<'_> {
             }
             let large = u64::try_from(stat.st_size).unwrap_or(0) > REGION_BYTES;
             let is_file = FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile;
+            if is_file && stat.st_size > 0 && is_edited(dir, name, self.known) {
+                self.findings.edited.insert(directory.root);
+            }
             if is_file && (large || !changed) {
                 found.push(DirtyItem::File { file: place });
             }
@@ -211,4 +218,12 @@ fn stat(dir: BorrowedFd<'_>, name: &CStr) -> io::Result<Option<Stat>> {
         Err(error) if is_absent(&error.into()) => Ok(None),
         other => Ok(Some(other?)),
     }
+}
+
+/// Returns whether an entry has new content, and not merely another owner or mode.
+fn is_edited(dir: BorrowedFd<'_>, name: &CStr, known: &KnownCopyState) -> bool {
+    let is_new =
+        |it: StatxTimestamp| FileTime { seconds: it.tv_sec, nanoseconds: it.tv_nsec } > known.until;
+    rustix::fs::statx(dir, name, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::MTIME | StatxFlags::BTIME)
+        .is_ok_and(|it| is_new(it.stx_mtime) || is_new(it.stx_btime))
 }

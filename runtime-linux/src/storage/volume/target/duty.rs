@@ -9,6 +9,7 @@
 //! | a directory is new in the module, or one of its exclusions was removed | that directory |
 //! | a directory was unmounted while it was replicated | that directory |
 //! | a directory's label shows that it holds a different copy | that directory |
+//! | files were edited on a primary after its stop | that directory |
 
 use std::{
     io,
@@ -31,6 +32,7 @@ use serde::{Deserialize, Serialize};
 use crate::storage::volume::{
     error::VolumeError,
     label::{CopyLabels, DirectoryFinding},
+    offline_changes::EditHandler,
     quarantined::{forget_replicated_files, quarantined_folders},
     settings::VolumeSettings,
 };
@@ -38,6 +40,8 @@ use crate::storage::volume::{
 /// The name of the record that lists the scope: the directories and exclusions that applied when
 /// this node last replicated.
 const SCOPE: &str = "replicated-scope";
+/// The name of the record that repeats the write-intent log's shutdown time if a source wrote it.
+const SERVED: &str = "served-until";
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct DirectoryScope {
@@ -106,18 +110,63 @@ pub(in crate::storage::volume) fn before_following(
     }
     if is_widened {
         duty.covers_history |= applies_to_all;
-        (duty.is_cleared, duty.question) = (false, None);
-        // The administrator may have consented to replacing this copy. Consent to an earlier duty
-        // does not cover the wider one, so withdraw it. Without an earlier duty, the consent was
-        // given in advance for the initial sync, and stays valid.
-        let withdrawn = if pending.is_some() { records.withdraw_consent() } else { Ok(()) };
-        withdrawn
-            .and_then(|()| forget_replicated_files(&settings.state_dir))
-            .and_then(|()| records.save_duty(&duty))
+        save_widened(settings, duty, pending)
             .map_err(|error| VolumeError::during("the quarantine cannot be prepared", error))?;
     }
     note_scope(settings, &records, table);
     Ok(())
+}
+
+fn save_widened(
+    settings: &VolumeSettings,
+    duty: QuarantineDuty,
+    earlier: Option<&QuarantineDuty>,
+) -> io::Result<()> {
+    let records = QuarantineRecords::at(&settings.state_dir);
+    // The administrator may have consented to replacing this copy. Consent to an earlier duty does
+    // not cover the wider one, so withdraw it. Without an earlier duty, the consent was given in
+    // advance for the initial sync, and stays valid.
+    if earlier.is_some() {
+        records.withdraw_consent()?;
+    }
+    forget_replicated_files(&settings.state_dir)?;
+    records.save_duty(&QuarantineDuty { is_cleared: false, question: None, ..duty })
+}
+
+/// Call this when a source has stored its shutdown time.
+pub(in crate::storage::volume) fn after_serving(settings: &VolumeSettings, table: &DirtySet) {
+    if let Err(error) = QuarantineRecords::at(&settings.state_dir).write(SERVED, &table.known()) {
+        tracing::warn!(%error, "cannot record that offline changes of this copy must be kept");
+    }
+}
+
+/// Returns the handler for offline edits if this node was primary until its stop. An administrator
+/// expects such edits to last, but the other node becomes primary if it is started first.
+pub(super) fn for_offline_edits(
+    settings: &VolumeSettings,
+    table: &DirtySet,
+    generation: Generation,
+) -> Option<EditHandler> {
+    let (records, settings) = (QuarantineRecords::at(&settings.state_dir), settings.clone());
+    if records.read::<Vec<u8>>(SERVED).ok()?? != table.known()? {
+        return None;
+    }
+    Some(Box::new(move |roots| {
+        let (pending, name) = (records.duty().ok().flatten(), generation.to_string());
+        let mut duty = pending.clone().unwrap_or(QuarantineDuty { name, ..Default::default() });
+        let before = duty.directories.len();
+        for root in roots {
+            let dir = settings.rfs.directories[usize::from(*root)].dir.clone();
+            duty.directories
+                .entry(dir)
+                .or_insert(CopyReplacement { is_related: true, ..Default::default() });
+        }
+        if duty.directories.len() > before
+            && let Err(error) = save_widened(&settings, duty, pending.as_ref())
+        {
+            tracing::error!(%error, "cannot record that the next resync must quarantine files");
+        }
+    }))
 }
 
 /// Returns what this node replicated when it was last a source or target. The list is empty if that

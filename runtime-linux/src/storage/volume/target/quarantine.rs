@@ -57,6 +57,7 @@ pub(super) struct TargetQuarantine {
     /// earlier resync attempt.
     pub(super) has_event: bool,
     consent_due: Instant,
+    waker: Arc<Waker>,
 }
 
 impl TargetQuarantine {
@@ -83,7 +84,22 @@ impl TargetQuarantine {
             protocol: 0,
             awaits_sizes: false,
             consent_due: Instant::ZERO,
+            waker: Arc::clone(waker),
         })
+    }
+
+    /// Starts anew if the scan for offline changes has added directories to the duty.
+    pub(super) fn adopt_wider_duty(
+        &mut self,
+        settings: &VolumeSettings,
+        places: &ReplicatedDirectories,
+    ) {
+        let width = |duty: &Option<QuarantineDuty>| duty.as_ref().map(|it| it.directories.len());
+        if self.records.duty().is_ok_and(|saved| width(&saved) > width(&self.duty))
+            && let Ok(wider) = Self::begin(settings, places, &self.waker)
+        {
+            *self = Self { has_event: self.has_event, ..wider };
+        }
     }
 
     /// Returns whether the target must wait before it connects to the source.

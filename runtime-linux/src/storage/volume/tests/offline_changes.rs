@@ -84,6 +84,28 @@ fn what_is_changed_on_a_stopped_primary_reaches_the_secondary() {
 }
 
 #[test]
+fn edits_on_a_stopped_primary_are_quarantined_if_the_other_node_starts_first() {
+    need::root();
+    for (is_edited, is_in_background) in [(true, false), (true, true), (false, false)] {
+        let mut pair = stopped();
+        let path = pair.source.path("conf/lib/f");
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).expect("chmod");
+        if is_edited {
+            fs::write(&path, b"conf, edited").expect("write");
+        }
+        let root = fs::metadata(&pair.source.dir).expect("stat").ino();
+        IMPATIENT.lock().expect("no panic").extend(is_in_background.then_some(root));
+        pair.swap_roles();
+        fs::write(pair.source.path("conf/lib/f"), b"newer").expect("write");
+        start_again(&mut pair);
+        let mut search = std::process::Command::new("grep");
+        search.args(["-rqx", "-e", "conf", "-e", "conf, edited"]).arg(pair.target.path(".havre"));
+        assert_eq!(search.status().expect("it runs").success(), is_edited);
+        pair.assert_equal_at_the_end();
+    }
+}
+
+#[test]
 fn changes_on_a_stopped_secondary_are_reverted() {
     need::root();
     let mut pair = stopped();

@@ -33,6 +33,7 @@ impl VolumeThread {
     /// Stops the current role. Other processes may change the directories afterwards.
     pub(super) fn leave(&mut self) {
         let served = !matches!(self.roles.role, DataPathRole::Idle);
+        let was_source = matches!(self.roles.role, DataPathRole::Source(_));
         let until = served.then(KnownCopyState::now);
         self.become_idle();
         self.labels.end();
@@ -47,13 +48,15 @@ impl VolumeThread {
             // If the log still has an earlier shutdown time, keep that time. The scan for offline
             // changes since then was interrupted and must be repeated.
             && table.known().is_none()
-            && let known = KnownCopyState::of(&self.settings, until).encode()
-            && let Err(error) = table.set_known(Some(known))
         {
-            tracing::warn!(
-                %error,
-                "cannot save the shutdown time: offline changes will not be detected"
-            );
+            match table.set_known(Some(KnownCopyState::of(&self.settings, until).encode())) {
+                Ok(()) if was_source => duty::after_serving(&self.settings, table),
+                Ok(()) => {}
+                Err(error) => tracing::warn!(
+                    %error,
+                    "cannot save the shutdown time: offline changes will not be detected"
+                ),
+            }
         }
     }
 
