@@ -4,7 +4,11 @@
 //! immediately, even if the daemon is not its parent. Patterns use the `regex` crate, which matches
 //! in linear time.
 
-use std::{fs, io};
+use std::{
+    fs,
+    io::{self, Read as _},
+    time::{Duration, Instant},
+};
 
 use havre_core::config::pattern;
 use havre_runtime::system::probe::{
@@ -21,6 +25,8 @@ use crate::process::{script::ScriptProcesses, waker::awaitable};
 const NAME_BYTES: usize = 15;
 /// The maximum number of bytes of a command line that are matched.
 const LINE_BYTES_MAX: usize = 64 * 1024;
+/// How long to wait for the command line of a process that is replacing its program.
+const EXEC_LIMIT: Duration = Duration::from_secs(1);
 
 /// A pattern that selects processes.
 #[derive(Debug, Clone)]
@@ -118,8 +124,17 @@ pub fn signal(
 
 /// Returns the command line of a process, with spaces between its arguments.
 fn command_line(pid: u32) -> io::Result<Vec<u8>> {
-    let mut line = fs::read(format!("/proc/{pid}/cmdline"))?;
-    line.truncate(LINE_BYTES_MAX);
+    let (mut line, end) = (vec![0; LINE_BYTES_MAX], Instant::now() + EXEC_LIMIT);
+    // The line is empty during `execve`, and two reads could each see a different program. Kernel
+    // threads and exiting processes have no line either, but they also have no program.
+    let len = loop {
+        let len = fs::File::open(format!("/proc/{pid}/cmdline"))?.read(&mut line)?;
+        if len > 0 || Instant::now() >= end || fs::read_link(format!("/proc/{pid}/exe")).is_err() {
+            break len;
+        }
+        std::thread::sleep(Duration::from_millis(1));
+    };
+    line.truncate(len);
     while line.last() == Some(&0) {
         line.pop();
     }
@@ -278,5 +293,18 @@ mod tests {
     fn an_invalid_or_oversized_expression_is_refused() {
         assert!(ProcessPattern::new("x", Some("("), None).is_err());
         assert!(ProcessPattern::new("x", None, Some("(a{1000}){1000}")).is_err());
+    }
+
+    #[test]
+    fn a_process_is_found_while_it_replaces_its_program() {
+        let script = r#"exec sh -c "$0" "$0" restless"#;
+        let child = std::process::Command::new("sh").args(["-c", script, script]).spawn();
+        let mut child = child.expect("sh is there");
+        let pattern = ProcessPattern::new("", Some("."), Some("restless")).expect("it is valid");
+        let finds = || pattern.matches(child.id());
+        crate::storage::volume::testkit::until("the shell", finds);
+        let misses = (0..2_000).filter(|_| !finds()).count();
+        child.kill().and_then(|()| child.wait()).expect("it runs");
+        assert_eq!(misses, 0);
     }
 }
