@@ -28,6 +28,9 @@ use crate::{
 };
 
 const LIMIT: Duration = Duration::from_secs(60);
+/// Repairing a file that is mapped on the secondary changes its time, which counts as another
+/// out-of-band write. The repair therefore takes several resyncs, each after 5 s without a write.
+const MAPPED_LIMIT: Duration = Duration::from_mins(3);
 
 /// Builds a pair that has never run, with files on its first node.
 fn pair_with_files(directory: &Path) -> LaboratoryPair {
@@ -195,7 +198,7 @@ fn a_mapping_of_the_host_is_found_although_the_application_writes_to_the_same_fi
         write().expect("it is served");
         let first_byte = |node| fs::read(pair.disk(node).join(name)).expect("it exists")[0];
         assert!(comes_true(|| [0, 1].map(first_byte) == [kept; 2]), "{name}");
-        pair.wait_until_whole(LIMIT).expect("both serve");
+        pair.wait_until_whole(MAPPED_LIMIT).expect("both serve");
     }
     wait_for_output(&pair, 0, &["log"], "outside Havre's container");
     // The idle mapping on the secondary must not end each resync anew.
@@ -225,7 +228,7 @@ fn a_write_through_a_mapping_that_the_host_keeps_needs_no_verification() {
         // SAFETY: the mapping is never removed, and its file is longer than one byte.
         unsafe { mappings[node].write_volatile(written) };
         assert!(comes_true(|| [0, 1].map(first_byte) == [kept; 2]), "write {written}");
-        pair.wait_until_whole(LIMIT).expect("both serve");
+        pair.wait_until_whole(MAPPED_LIMIT).expect("both serve");
     }
 }
 
