@@ -240,6 +240,22 @@ fn writes_to_files_opened_before_the_start_are_detected_and_resynchronised() {
 /// Resynchronises after an out-of-band write has disconnected the target.
 fn resync_after_loss(pair: &mut Pair) {
     pair.source.wait_lost();
+    resync(pair);
+}
+
+/// Resynchronises after each loss until the target has the text. One write may be reported several
+/// times, so the resync that brings the text may be running already, and no loss need follow.
+fn await_text(pair: &mut Pair, name: &str, text: &str) {
+    until("the text on the target", || {
+        let (_, events) = pair.source.running.as_mut().expect("the node runs");
+        if let Ok(VolumeEvent::PeerLost { .. }) = events.try_recv() {
+            resync(pair);
+        }
+        fs::read_to_string(pair.target.path(name)).is_ok_and(|found| found == text)
+    });
+}
+
+fn resync(pair: &mut Pair) {
     pair.standalone();
     pair.admit(false);
     pair.follow();
@@ -781,10 +797,7 @@ fn a_write_through_a_temporary_hard_link_is_compared() {
     let writes = ["echo 0 >out && rm out", "exec 5<>out && rm out && sleep 1 && echo 1 >&5"];
     for (number, write) in writes.iter().enumerate() {
         shell.keep(&format!("{link} && {write}"));
-        let text = format!("{number}\n");
-        while fs::read_to_string(pair.target.path("f")).expect("there") != text {
-            resync_after_loss(&mut pair);
-        }
+        await_text(&mut pair, "f", &format!("{number}\n"));
     }
 }
 
@@ -897,11 +910,6 @@ fn a_write_under_an_excluded_name_of_a_replicated_file_is_compared() {
     shell.keep(&format!("cd {}", pair.source.dir.display()));
     write_synced(&pair.source.path("g"), b"old\n");
     begin(&mut pair);
-    let await_text = |pair: &mut Pair, name, text: &str| {
-        while fs::read_to_string(pair.target.path(name)).expect("there") != text {
-            resync_after_loss(pair);
-        }
-    };
     mapper.keep("new");
     await_text(&mut pair, "f", "new\n");
     fs::hard_link(pair.source.path("g"), pair.source.path("g.tmp")).expect("link");
