@@ -478,7 +478,9 @@ impl ServedFiles {
             {
                 self.tree.note_moved(node);
             }
-            FileAction::Sync { incomplete: true, .. } => {
+            // Pages that only the peer has are lost if this node becomes primary again, so no sync
+            // may acknowledge them.
+            FileAction::Sync { incomplete, .. } if incomplete || self.retries.is_left_to_peer => {
                 outcome = outcome.and(Ok(ActionOutcome::Partly(Errno::NOSPC)));
             }
             FileAction::Sync { node: Some(node), .. } if outcome.is_ok() => self.tree.synced(node),
