@@ -52,15 +52,25 @@ pub fn recover(directory: &dyn FileHandle) -> io::Result<()> {
         return Ok(());
     }
     if let Some(name) = renamed_folder(directory)? {
-        displace(directory, HOUSEKEEPING)?;
-        directory.rename(&name, (directory, HOUSEKEEPING), RenameMode::NoReplace)?;
-        directory.sync()?;
+        move_back(directory, directory, &name)?;
     }
     match found(directory.open(HOUSEKEEPING, OpenFor::Entries))? {
         Some(folder) if is_private(&*folder)? => Ok(()),
         Some(folder) => reclaim(&*folder),
         None => displace(directory, HOUSEKEEPING),
     }
+}
+
+/// Makes the entry `name` of `parent` the housekeeping folder of `directory` again. Call
+/// [`recover`] afterwards, because the folder may not be private.
+pub fn move_back(
+    directory: &dyn FileHandle,
+    parent: &dyn FileHandle,
+    name: &[u8],
+) -> io::Result<()> {
+    displace(directory, HOUSEKEEPING)?;
+    parent.rename(name, (directory, HOUSEKEEPING), RenameMode::NoReplace)?;
+    directory.sync()
 }
 
 /// Opens a folder. A folder that is not private counts as not found.

@@ -81,6 +81,11 @@ impl LabelNotes {
         standing(Some(note.noted()), found)
     }
 
+    /// Returns whether `id` is the very file that this node last wrote as the directory's label.
+    pub fn is_original(&self, directory: &Path, id: LabelFileId) -> bool {
+        self.position(directory).is_some_and(|at| self.notes[at].inode == id.current)
+    }
+
     /// Returns whether the directory was a mount point when it was last used.
     pub fn was_mount_point(&self, directory: &Path) -> bool {
         self.position(directory).is_some_and(|at| self.notes[at].mounted)

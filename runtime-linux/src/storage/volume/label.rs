@@ -47,6 +47,7 @@ use super::{
 use crate::storage::origin::FileOrigin;
 use crate::{daemon::clock, process::waker::Waker};
 
+mod misplaced;
 mod outline;
 #[cfg(test)]
 mod tests;
@@ -146,7 +147,16 @@ impl CopyLabels {
     /// Compares a directory's label with its note. Call this before anything is mounted over the
     /// directory, and after [`settle`](Self::settle).
     pub(super) fn inspect(&self, dir: &Path) -> DirectoryFinding {
-        self.inspect_beneath(dir, root_handle(dir).ok())
+        let root = root_handle(dir).ok();
+        let finding = self.inspect_beneath(dir, root.clone());
+        let is_fetched =
+            |root: &Handle| is_missing(&**root) && self.fetch_misplaced(dir, root).unwrap_or(false);
+        match finding {
+            DirectoryFinding::Foreign(_) if root.as_ref().is_some_and(is_fetched) => {
+                self.inspect_beneath(dir, root)
+            }
+            _ => finding,
+        }
     }
 
     /// Works like [`inspect`](Self::inspect), but reads the label in the backing directory `root`.

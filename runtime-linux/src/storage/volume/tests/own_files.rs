@@ -104,6 +104,10 @@ fn a_stopped_directory_is_still_known_if_it_has_lost_only_the_folder() {
     for (change, is_known) in [
         ("rm .havre/label", true),
         ("rm -r .havre", true),
+        ("mv .havre d", true),
+        ("chown -R 1234 .; mkdir -p new/er; mv .havre new/er", true),
+        ("cp -a .havre d; rm -r .havre", false),
+        ("mkdir old; mv .havre d top old", false),
         ("rm -r .havre top", false),
         ("rm -r .havre d/deep", false),
         ("rm -r .havre; echo 0 >d/deep", false),
