@@ -15,7 +15,10 @@
 //! | u64 | node number | parent's node number |
 //! | u64 | lookup count | child's node number |
 //! | u64 | file ID | 0 |
-//! | bytes | generation (u32), was read through the cache (u8), has unwritten data (u8) | name |
+//! | bytes | generation (u32), was read through the cache (u8) | name |
+//!
+//! A slot with tag 3 holds data that wait for disk space. Its numbers are the offset in the file, 0
+//! and the file ID.
 //!
 //! The name of the memory file shows whether the mount is from release 0.3.0 or earlier. Those
 //! releases do not note reads.
@@ -37,10 +40,12 @@ const FIXED_BYTES: usize = 32;
 const TAG_FREE: u8 = 0;
 const TAG_NODE: u8 = 1;
 const TAG_NAME: u8 = 2;
+const TAG_DATA: u8 = 3;
+/// The most data that one slot holds.
+pub(super) const DATA_BYTES_MAX: usize = 4096;
 const COUNT_AT: u64 = 16;
 const FILE_AT: u64 = 24;
 const READ_AT: usize = FIXED_BYTES + 4;
-const UNWRITTEN_AT: usize = READ_AT + 1;
 
 /// Position of a slot, in units.
 pub(super) type ArenaSlot = u32;
@@ -56,7 +61,6 @@ pub(super) struct NodeRow {
     /// The inode generation, or 0 if the row was written by a release without generations.
     pub(super) generation: u32,
     pub(super) may_be_read: bool,
-    pub(super) has_unwritten: bool,
 }
 
 /// A name as stored in the table.
@@ -66,6 +70,23 @@ pub(super) struct NameRow {
     pub(super) parent: u64,
     pub(super) child: u64,
     pub(super) name: Vec<u8>,
+}
+
+/// Unwritten data as stored in the table.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct DataRow {
+    pub(super) slot: ArenaSlot,
+    pub(super) file: u64,
+    pub(super) offset: u64,
+    pub(super) data: Vec<u8>,
+}
+
+/// The content of a table.
+#[derive(Debug, Default)]
+pub(super) struct TableRows {
+    pub(super) nodes: Vec<NodeRow>,
+    pub(super) names: Vec<NameRow>,
+    pub(super) unwritten: Vec<DataRow>,
 }
 
 /// The table, in its memory file.
@@ -87,7 +108,7 @@ impl InodeTable {
     }
 
     /// Reads the table that an earlier daemon left.
-    pub(super) fn load(memory: OwnedFd) -> Result<(Self, Vec<NodeRow>, Vec<NameRow>), Errno> {
+    pub(super) fn load(memory: OwnedFd) -> Result<(Self, TableRows), Errno> {
         let len = usize::try_from(rustix::fs::fstat(&memory)?.st_size).map_err(|_| Errno::FBIG)?;
         let mut bytes = vec![0; len];
         let mut have = 0;
@@ -101,7 +122,7 @@ impl InodeTable {
         let is_inherited = !name.to_string_lossy().contains(NAME);
         let cache = if is_inherited { KernelCache::Inherited } else { KernelCache::WriteThrough };
         let mut arena = Self { memory, cache, end: 0, free: BTreeMap::new() };
-        let (mut nodes, mut names) = (Vec::new(), Vec::new());
+        let mut rows = TableRows::default();
         while let Some(slot) = bytes.get(arena.end as usize * UNIT_BYTES..) {
             let Some(fixed) = slot.first_chunk::<FIXED_BYTES>() else { break };
             let units = fixed[1];
@@ -112,8 +133,10 @@ impl InodeTable {
                 |at: usize| u64::from_ne_bytes(std::array::from_fn(|index| fixed[at + index]));
             let kind = u32::from_ne_bytes([fixed[4], fixed[5], fixed[6], fixed[7]]);
             let here = arena.end;
+            let len = usize::from(u16::from_ne_bytes([fixed[2], fixed[3]]));
+            let last = || slot.get(FIXED_BYTES..FIXED_BYTES + len).unwrap_or_default().to_vec();
             match fixed[0] {
-                TAG_NODE => nodes.push(NodeRow {
+                TAG_NODE => rows.nodes.push(NodeRow {
                     slot: here,
                     number: number(8),
                     kind,
@@ -124,19 +147,20 @@ impl InodeTable {
                         .and_then(|bytes| Some(u32::from_ne_bytes(*bytes.first_chunk()?)))
                         .unwrap_or(0),
                     may_be_read: is_inherited || slot.get(READ_AT) == Some(&1),
-                    has_unwritten: slot.get(UNWRITTEN_AT) == Some(&1),
                 }),
                 TAG_NAME => {
-                    let len = usize::from(u16::from_ne_bytes([fixed[2], fixed[3]]));
-                    let name = slot.get(FIXED_BYTES..FIXED_BYTES + len).unwrap_or_default();
                     let (parent, child) = (number(8), number(16));
-                    names.push(NameRow { slot: here, parent, child, name: name.to_vec() });
+                    rows.names.push(NameRow { slot: here, parent, child, name: last() });
+                }
+                TAG_DATA => {
+                    let (offset, file) = (number(8), number(24));
+                    rows.unwritten.push(DataRow { slot: here, file, offset, data: last() });
                 }
                 _ => arena.free.entry(units).or_default().push(here),
             }
             arena.end += ArenaSlot::from(units);
         }
-        Ok((arena, nodes, names))
+        Ok((arena, rows))
     }
 
     /// Returns the memory file, for the descriptor store.
@@ -178,14 +202,24 @@ impl InodeTable {
         self.write(&[1], Self::position(slot) + READ_AT as u64)
     }
 
-    pub(super) fn set_unwritten(&self, slot: ArenaSlot, has_any: bool) -> Result<(), Errno> {
-        self.write(&[has_any.into()], Self::position(slot) + UNWRITTEN_AT as u64)
+    pub(super) fn add_data(
+        &mut self,
+        file: u64,
+        offset: u64,
+        data: &[u8],
+    ) -> Result<ArenaSlot, Errno> {
+        self.add(TAG_DATA, 0, [offset, 0, file], data)
     }
 
     /// Frees a slot. `name` is the name that the slot holds, or empty for a node.
     pub(super) fn remove(&mut self, slot: ArenaSlot, name: &[u8]) -> Result<(), Errno> {
+        self.remove_sized(slot, name.len())
+    }
+
+    /// Frees a slot whose last field has `len` bytes.
+    pub(super) fn remove_sized(&mut self, slot: ArenaSlot, len: usize) -> Result<(), Errno> {
         self.write(&[TAG_FREE], Self::position(slot))?;
-        self.free.entry(units_for(name)).or_default().push(slot);
+        self.free.entry(units_for(len)).or_default().push(slot);
         Ok(())
     }
 
@@ -196,7 +230,7 @@ impl InodeTable {
         fields: [u64; 3],
         name: &[u8],
     ) -> Result<ArenaSlot, Errno> {
-        let units = units_for(name);
+        let units = units_for(name.len());
         let slot = match self.free.get_mut(&units).and_then(Vec::pop) {
             Some(slot) => slot,
             None => {
@@ -205,7 +239,8 @@ impl InodeTable {
                 slot
             }
         };
-        let mut bytes = [0u8; FIXED_BYTES + 256];
+        // Write the whole slot, so that the file always ends at a slot boundary.
+        let mut bytes = vec![0; usize::from(units) * UNIT_BYTES];
         let name_len = u16::try_from(name.len()).map_err(|_| Errno::NAMETOOLONG)?;
         bytes[0] = TAG_FREE;
         bytes[1] = units;
@@ -216,17 +251,13 @@ impl InodeTable {
         }
         let len = FIXED_BYTES + name.len();
         bytes.get_mut(FIXED_BYTES..len).ok_or(Errno::NAMETOOLONG)?.copy_from_slice(name);
-        // Write the whole slot, so that the file always ends at a slot boundary.
-        let whole = usize::from(units) * UNIT_BYTES;
-        let mut padded = [0u8; 320];
-        padded[..len].copy_from_slice(&bytes[..len]);
         // A kill can interrupt a write at a page boundary, but a single unit never spans two pages.
         // The first unit holds the tag, so write that unit last.
         if units > 1 {
-            self.write(&padded[..whole], Self::position(slot))?;
+            self.write(&bytes, Self::position(slot))?;
         }
-        padded[0] = tag;
-        self.write(&padded[..UNIT_BYTES], Self::position(slot))?;
+        bytes[0] = tag;
+        self.write(&bytes[..UNIT_BYTES], Self::position(slot))?;
         Ok(slot)
     }
 
@@ -240,9 +271,9 @@ impl InodeTable {
     }
 }
 
-/// Returns the length in units of a slot that holds `name`. The longest name, 255 bytes, needs 5.
-fn units_for(name: &[u8]) -> u8 {
-    u8::try_from((FIXED_BYTES + name.len()).div_ceil(UNIT_BYTES)).unwrap_or(u8::MAX)
+/// Returns the length in units of a slot whose last field has `len` bytes.
+fn units_for(len: usize) -> u8 {
+    u8::try_from((FIXED_BYTES + len).div_ceil(UNIT_BYTES)).unwrap_or(u8::MAX)
 }
 
 #[cfg(test)]
@@ -256,7 +287,7 @@ mod tests {
         for cache in [KernelCache::WriteThrough, KernelCache::Inherited] {
             let mut arena = InodeTable::create(cache)?;
             arena.add_node(12, 0o100_000, 5)?;
-            let (arena, nodes, _) = InodeTable::load(arena.memory)?;
+            let (arena, TableRows { nodes, .. }) = InodeTable::load(arena.memory)?;
             assert_eq!(arena.cache, cache);
             assert_eq!(nodes[0].may_be_read, cache == KernelCache::Inherited);
         }
@@ -273,14 +304,16 @@ mod tests {
         arena.set_file(node, 99)?;
         arena.set_generation(node, 6)?;
         arena.set_read(node)?;
-        arena.set_unwritten(node, true)?;
+        let data = vec![7; DATA_BYTES_MAX];
+        let slot = arena.add_data(99, 8192, &data)?;
         arena.remove(short, b"a")?;
         let again = arena.add_name(5, 12, b"b")?;
         assert_eq!(again, short, "a freed slot is used again");
         let other = arena.add_node(13, 0o040_000, 0)?;
         arena.remove(other, b"")?;
 
-        let (_, nodes, mut names) = InodeTable::load(arena.memory)?;
+        let (_, TableRows { nodes, mut names, unwritten }) = InodeTable::load(arena.memory)?;
+        assert_eq!(unwritten, [DataRow { slot, file: 99, offset: 8192, data }]);
         let row = NodeRow {
             slot: node,
             number: 12,
@@ -289,7 +322,6 @@ mod tests {
             file: 99,
             generation: 6,
             may_be_read: true,
-            has_unwritten: true,
         };
         assert_eq!(nodes, [row]);
         names.sort_by_key(|row| row.parent);

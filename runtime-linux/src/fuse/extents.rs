@@ -47,6 +47,13 @@ impl Extents {
         }
     }
 
+    /// Returns the bytes within `range`, each run with its offset.
+    pub(super) fn parts(&self, range: Range<u64>) -> impl Iterator<Item = (u64, &[u8])> {
+        self.within(range.clone()).map(move |(offset, run)| {
+            (offset.max(range.start), &run[part(&range, offset, run.len())])
+        })
+    }
+
     fn add(&mut self, offset: u64, run: &[u8]) {
         if !run.is_empty() {
             self.bytes += run.len();

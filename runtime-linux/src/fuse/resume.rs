@@ -13,7 +13,7 @@ use rustix::{fs::AtFlags, io::Errno};
 use super::{
     FuseSession, MountOptions, SessionDescriptors,
     abi::{ROOT, RequestHeader, op},
-    arena::InodeTable,
+    arena::{InodeTable, TableRows},
     device::{self, FuseDevice, Received},
     notices::Notice,
     tree::InodeTree,
@@ -31,7 +31,7 @@ impl FuseSession {
         since_ns: u64,
     ) -> Result<Option<PathBuf>, Errno> {
         let mut children: HashMap<u64, Vec<_>> = HashMap::new();
-        let (_, nodes, names) = InodeTable::load(parts.table)?;
+        let (_, TableRows { nodes, names, .. }) = InodeTable::load(parts.table)?;
         // The table also keeps nodes that the kernel has forgotten, or has never been told of.
         let cached = nodes.iter().filter(|row| row.lookups > 0).map(|row| row.number);
         let cached: HashSet<u64> = cached.chain([ROOT]).collect();
@@ -62,23 +62,18 @@ impl FuseSession {
     /// [`DescriptorKeeper`](super::DescriptorKeeper).
     ///
     /// # Errors
-    /// Fails if the node table cannot be read or the mount is gone. Returns `ENOSPC` if data that
-    /// waited for disk space have died with the daemon, because the application must not continue
-    /// without them.
+    /// Fails if the node table cannot be read or the mount is gone.
     pub fn resume(
         directory: &Path,
         parts: SessionDescriptors<OwnedFd>,
         orphans: Vec<(u64, OwnedFd)>,
         options: MountOptions,
     ) -> Result<Self, Errno> {
-        let (arena, nodes, names) = InodeTable::load(parts.table)?;
-        if nodes.iter().any(|row| row.has_unwritten) {
-            return Err(Errno::NOSPC);
-        }
+        let (arena, rows) = InodeTable::load(parts.table)?;
         let options = MountOptions { cache: arena.cache, ..options };
         let mut tree =
             InodeTree::new(options.root, parts.directory, arena, options.descriptors_max)?;
-        tree.restore(nodes, names, orphans)?;
+        tree.restore(rows, orphans)?;
         let mut session =
             Self::assemble(directory, FuseDevice::adopt(parts.device)?, tree, options);
         session.files.warnings.extend(device::lacks_syncfs(directory));

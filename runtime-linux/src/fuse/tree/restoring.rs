@@ -10,7 +10,7 @@ use super::{CacheState, FileInode, InodeTree, KnownName, exchange};
 use crate::{
     fuse::{
         action::DirectoryEntry,
-        arena::{NameRow, NodeRow},
+        arena::{NameRow, TableRows},
     },
     storage::volume::unnamed,
 };
@@ -20,8 +20,7 @@ impl InodeTree {
     /// name.
     pub(in crate::fuse) fn restore(
         &mut self,
-        nodes: Vec<NodeRow>,
-        names: Vec<NameRow>,
+        TableRows { nodes, names, unwritten }: TableRows,
         orphans: Vec<(u64, OwnedFd)>,
     ) -> Result<(), Errno> {
         for row in nodes {
@@ -69,6 +68,7 @@ impl InodeTree {
         for number in unnamed::numbers(self.top()) {
             self.nodes.entry(number).and_modify(|node| node.stowed = true);
         }
+        self.restore_unwritten(unwritten)?;
         let unused = self.nodes.iter().filter(|(_, node)| node.lookups == 0);
         let unused: Vec<u64> = unused.map(|(number, _)| *number).collect();
         unused.into_iter().try_for_each(|number| self.let_go(number))

@@ -49,11 +49,6 @@ pub(super) enum VolumeError {
     #[error("{0}: this kernel cannot hand the mount over to a new daemon; that needs Linux 6.9")]
     OldKernel(PathBuf),
     #[error(
-        "{0}: unsynced changes to mapped files were waiting for disk space and were lost with the \
-         previous daemon, so the application must be started again"
-    )]
-    UnwrittenLost(PathBuf),
-    #[error(
         "the writes of the previous daemon have not ended: Havre tries again; if this lasts, check \
          the data disk"
     )]

@@ -63,7 +63,6 @@ fn mount_or_resume(
             return FuseSession::resume(directory, held.parts, held.orphans, options).map_err(
                 |error| match error {
                     Errno::INVAL => VolumeError::OldKernel(directory.to_owned()),
-                    Errno::NOSPC => VolumeError::UnwrittenLost(directory.to_owned()),
                     error => explain(error),
                 },
             );

@@ -4,6 +4,7 @@ use std::{
     fs::{self, File},
     io::Write as _,
     os::fd::AsRawFd as _,
+    path::PathBuf,
     time::Duration,
 };
 
@@ -16,8 +17,8 @@ use tempfile::tempdir;
 
 use super::{Pair, ended, pattern, until};
 
-#[test]
-fn an_application_sees_a_pause_when_the_sources_daemon_dies() {
+/// Runs `test` with the socket of a descriptor store.
+pub(super) fn with_store(test: impl FnOnce(PathBuf)) {
     need::root();
     let socket_dir = tempdir().expect("tempdir");
     let socket = socket_dir.path().join("holder");
@@ -28,7 +29,17 @@ fn an_application_sees_a_pause_when_the_sources_daemon_dies() {
         client = crate::storage::descriptor_store::DescriptorStoreClient::connect(&socket).ok();
         client.is_some()
     });
-    let client = client.expect("it is there");
+    test(socket);
+    client.expect("it is there").stop().expect("the descriptor store exits");
+    descriptor_store.join().expect("no panic").expect("no error");
+}
+
+#[test]
+fn an_application_sees_a_pause_when_the_sources_daemon_dies() {
+    with_store(restart_beneath_an_application);
+}
+
+fn restart_beneath_an_application(socket: PathBuf) {
     let mut pair = Pair::new(BarrierAcknowledgement::Received, WriteMode::Back);
     pair.source.settings.descriptor_store = Some(socket);
     // The test's own process is not watched, so only the scan after a restart can find its writes.
@@ -80,6 +91,4 @@ fn an_application_sees_a_pause_when_the_sources_daemon_dies() {
     let expected: Vec<u8> = (0..count).flat_map(u32::to_le_bytes).collect();
     assert!(log == expected, "every write once, in order");
     pair.assert_equal_at_the_end();
-    client.stop().expect("the descriptor store exits");
-    descriptor_store.join().expect("no panic").expect("no error");
 }

@@ -168,6 +168,36 @@ fn what_a_mapping_writes_on_a_full_disk_is_kept_until_there_is_room() {
 }
 
 #[test]
+fn the_refused_pages_outlive_the_daemon_unless_they_were_replaced() {
+    super::descriptor_store::with_store(|socket| {
+        let (disk, contract) = (SmallDisk::new(16 << 20), BarrierAcknowledgement::Durable);
+        let mut pair = Pair::new(contract, WriteMode::Back);
+        let listen = pair.source.settings.listen;
+        pair.source = TestVolume::new(disk.mount.clone(), contract, WriteMode::Back, listen);
+        pair.source.settings.descriptor_store = Some(socket);
+        pair.source.boot();
+        pair.serve();
+        let (path, filler) = (pair.source.path("mapped"), fill(&disk, 100_000));
+        Mapped::new(&path).file.sync_all().expect_err("the disk is full");
+        let file = File::options().write(true).open(&path).expect("open");
+        for pages in [300, 200] {
+            file.set_len((pages - 1) * PAGE as u64 + 7).expect("truncate");
+            file.set_len(Mapped::LEN as u64).expect("extend");
+            pair.source.running.take().expect("it runs").0.die();
+            pair.source.boot();
+            pair.generation += 1;
+            pair.serve();
+            file.sync_all().expect_err("the disk is still full");
+        }
+        filler.set_len(0).expect("truncate");
+        until("room", || file.sync_all().is_ok());
+        drop((file, filler));
+        pair.source.ask_ok(VolumeRequest::Close { clean: true });
+        assert_eq!(fs::read(&path).expect("read").iter().filter(|it| **it != 0).count(), 200);
+    });
+}
+
+#[test]
 fn a_stop_writes_the_mapped_pages_that_a_full_disk_had_refused() {
     need::root();
     let disk = SmallDisk::new(16 << 20);
