@@ -25,7 +25,10 @@ use super::{
     pattern,
     room::{fill, served_from},
 };
-use crate::storage::volume::testkit::{Tree, assert_equal, until};
+use crate::{
+    fuse::{self, FuseSession, Interceptor, MountOptions, Operation, ServedFiles},
+    storage::volume::testkit::{Tree, assert_equal, until},
+};
 
 const PAGE: usize = 4096;
 /// More pages than the kernel writes back in one batch.
@@ -232,6 +235,47 @@ fn a_target_with_room_gets_the_refused_pages_and_a_resync_in_either_direction_en
         pair.in_sync();
         pair.assert_equal_at_the_end();
     }
+}
+
+#[test]
+fn no_sync_acknowledges_the_pages_that_are_left_to_the_peer() {
+    struct AtOnce;
+    impl Interceptor for AtOnce {
+        fn submit(&mut self, files: &mut ServedFiles, operation: Operation) {
+            let applied = files.apply(operation);
+            files.reply(applied);
+        }
+        fn closed(&mut self, _: havre_core::replication::record::FileId) {}
+    }
+    fn serve<T: Send>(session: &mut FuseSession, call: impl FnOnce() -> T + Send) -> T {
+        std::thread::scope(|scope| {
+            let application = scope.spawn(call);
+            while !application.is_finished() || session.is_retrying() {
+                let _ = session.turn(&mut AtOnce);
+                std::thread::yield_now();
+            }
+            application.join().expect("no panic")
+        })
+    }
+    need::root();
+    let disk = SmallDisk::new(16 << 20);
+    drop(fill(&disk, 100_000));
+    let options = MountOptions::new(0, WriteMode::Back);
+    let mut session = FuseSession::mount(&disk.mount, options).expect("mount");
+    let file = serve(&mut session, || {
+        let mapped = Mapped::new(&disk.mount.join("mapped"));
+        // Unmapping dirty pages would hold this process's memory lock, which the server needs.
+        mapped.file.sync_data().expect_err("the disk is full");
+        mapped.file.try_clone().expect("dup")
+    });
+    // The kernel reports a failed write-back by itself, but only once.
+    let is_acknowledged = || (0..3).any(|_| file.sync_data().is_ok());
+    let before = serve(&mut session, is_acknowledged);
+    drop(session.end_writing());
+    session.leave_unwritten_to_peer();
+    let after = serve(&mut session, is_acknowledged);
+    fuse::unmount(&disk.mount).expect("unmount");
+    assert_eq!((before, after, session.unwritten_bytes()), (false, false, 0));
 }
 
 #[test]
