@@ -143,6 +143,8 @@ struct ForeignWriterSearch {
     last_present: Option<ForeignWriterReport>,
     /// Changes since this time may have been missed.
     unwatched_since: FileTime,
+    /// When the last completed round of detection began.
+    last_round: Arc<Mutex<FileTime>>,
     halt: Arc<CoveringHalt>,
     waker: Arc<Waker>,
     places: ReplicatedDirectories,
@@ -204,6 +206,7 @@ impl ForeignWriterSearch {
             busy: None,
             last_present: None,
             unwatched_since: before_now(),
+            last_round: Arc::new(Mutex::new(before_now())),
             halt: Arc::default(),
             waker: Arc::clone(waker),
             places: places.clone(),
@@ -258,6 +261,7 @@ impl ForeignWriterSearch {
             // exiting.
             self.report_writes();
             self.present();
+            *self.last_round.lock().unwrap_or_else(PoisonError::into_inner) = now;
             (0..waiting).for_each(|_| self.send_report(ForeignWriterReport::CaughtUp));
             let sleep = |span| self.halt.rest(span, list.as_ref());
             let span = until_next(PERIOD);

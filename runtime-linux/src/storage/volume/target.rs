@@ -225,6 +225,8 @@ impl TargetDataPath {
         let machine = self.state.machine.deadline().filter(|_| !self.waits());
         let machine = earliest(machine, self.quarantine.deadline());
         let machine = earliest(machine, self.files.refresh.deadline());
+        let report = || clock::now() + self.out_of_band_writers.catch_up_rest().unwrap_or_default();
+        let machine = earliest(machine, self.is_sync_due.then(report));
         earliest(machine, self.peer.deadline()).unwrap_or(Instant::FAR_FUTURE)
     }
 
@@ -434,7 +436,7 @@ impl TargetDriver for TargetDataPath {
 
     fn command(&mut self, op: OpId, command: TargetCommand) {
         // A copy that another process has just changed must not take over. The command ends with a
-        // sync, which waits for this report. Only this node's own disk can delay it for long.
+        // sync, which waits for this report.
         self.out_of_band_writers.catch_up();
         self.input(TargetInput::Command { op, command });
     }
@@ -466,7 +468,7 @@ impl TargetDriver for TargetDataPath {
     }
 
     fn sync_all(&mut self) {
-        if self.out_of_band_writers.is_catching_up() {
+        if self.out_of_band_writers.catch_up_rest().is_some() {
             return self.is_sync_due = true;
         }
         self.direct.wait_for_all();

@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeSet,
     sync::{
-        Arc,
+        Arc, Mutex, PoisonError,
         atomic::{AtomicBool, Ordering},
         mpsc::{Receiver, RecvTimeoutError, Sender, TryRecvError, channel},
     },
@@ -56,6 +56,9 @@ pub(in crate::storage::volume) struct ForeignWriters {
     waiters: Sender<()>,
     /// The number of calls of [`catch_up`](Self::catch_up) that the thread has not answered.
     unanswered: usize,
+    /// When the wait for those answers ends.
+    catch_up_until: Instant,
+    last_round: Arc<Mutex<FileTime>>,
     /// The number of replicated directories.
     roots: usize,
     /// The directories with out-of-band writes that no resync has compared yet.
@@ -82,6 +85,7 @@ impl ForeignWriters {
         let mut search = ForeignWriterSearch::new(serves, settings, places, waker, sender);
         let (halt, anchors) = (Arc::clone(&search.halt), SharedAnchors::default());
         let (shared, is_limited) = (Arc::clone(&anchors), Arc::clone(&search.is_limited));
+        let last_round = Arc::clone(&search.last_round);
         let (mut busy, (waiters, waiting)) = (false, channel());
         if let Some(descriptor_store) = settings.descriptor_store.clone() {
             busy = true;
@@ -109,6 +113,8 @@ impl ForeignWriters {
             halt,
             waiters,
             unanswered: 0,
+            catch_up_until: Instant::now(),
+            last_round,
             roots: settings.rfs.directories.len(),
             uncompared: BTreeSet::new(),
             busy,
@@ -134,13 +140,18 @@ impl ForeignWriters {
     pub(in crate::storage::volume) fn catch_up(&mut self) {
         // Before the first report, the copies are not in sync anyway.
         if self.first_until.is_none() && self.waiters.send(()).is_ok() {
+            if self.unanswered == 0 {
+                self.catch_up_until = Instant::now() + CATCH_UP_MAX;
+            }
             self.unanswered += 1;
             self.halt.nudge();
         }
     }
 
-    pub(in crate::storage::volume) const fn is_catching_up(&self) -> bool {
-        self.unanswered > 0
+    /// Returns how much longer to wait for that report, if at all. A hung thread must not keep the
+    /// application down, and the next data path searches for what the thread has missed.
+    pub(in crate::storage::volume) fn catch_up_rest(&self) -> Option<Duration> {
+        self.catch_up_until.checked_duration_since(Instant::now()).filter(|_| self.unanswered > 0)
     }
 
     pub(in crate::storage::volume) fn note_resynchronised(&mut self) {
@@ -203,9 +214,10 @@ impl ForeignWriters {
     ///
     /// Returns the numbers of the directories whose out-of-band writes the peer may lack.
     pub(in crate::storage::volume) fn end(mut self, table: &mut DirtySet) -> BTreeSet<u8> {
-        let until = Instant::now() + CATCH_UP_MAX;
-        while self.is_catching_up() && self.record_next(until, table).is_ok() {}
-        if self.is_catching_up() {
+        while self.catch_up_rest().is_some() && self.record_next(self.catch_up_until, table).is_ok()
+        {
+        }
+        if self.unanswered > 0 {
             self.uncompared.extend((0..=u8::MAX).take(self.roots));
         }
         self.halt.halt();
@@ -223,7 +235,8 @@ impl ForeignWriters {
             }
         }
         // The last report is missing, so the next data path must search for recent changes.
-        let known = KnownCopyState::of_killed(KnownCopyState::present()).encode();
+        let last_round = *self.last_round.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = KnownCopyState::of_killed(last_round).encode();
         if table.known().is_none()
             && let Err(error) = table.set_known(Some(known))
         {
@@ -253,9 +266,34 @@ fn merge(reports: &mut Vec<ForeignWriterReport>, report: ForeignWriterReport) {
 
 #[cfg(test)]
 mod tests {
-    use havre_core::replication::record::Location;
+    use havre_core::{
+        config::module::{BarrierAcknowledgement, WriteMode},
+        replication::record::Location,
+    };
 
     use super::{ForeignWriterReport::*, *};
+    use crate::storage::volume::testkit::pair::Pair;
+
+    #[test]
+    fn a_hung_thread_is_given_up_and_the_next_data_path_searches_from_its_last_round() {
+        let node = Pair::new(BarrierAcknowledgement::Received, WriteMode::Back).target;
+        let (places, waker) = (ReplicatedDirectories::new([]), Waker::new().expect("a waker"));
+        let mut handle =
+            ForeignWriters::begin(&node.settings, &places, &Arc::new(waker), WatchedRole::Target);
+        let ((_sender, reports), (waiters, _waiting)) = (channel(), channel());
+        (handle.reports, handle.waiters, handle.first_until) = (reports, waiters, None);
+        let hung_since = FileTime { seconds: 1_000, nanoseconds: 0 };
+        handle.last_round = Arc::new(Mutex::new(hung_since));
+        handle.catch_up();
+        assert!(handle.catch_up_rest().is_some());
+        handle.catch_up_until -= CATCH_UP_MAX;
+        handle.catch_up();
+        assert_eq!(handle.catch_up_rest(), None);
+        let mut table = node.settings.open_dirty_set().expect("a log");
+        assert_eq!(handle.end(&mut table), [0].into());
+        let known = table.known().and_then(KnownCopyState::decode).expect("a time");
+        assert!(known.until() <= hung_since);
+    }
 
     #[test]
     fn the_reports_of_a_lasting_writer_do_not_pile_up() {

@@ -70,7 +70,9 @@ impl TargetDataPath {
                 }
             }
         }
-        if !self.out_of_band_writers.is_catching_up() && std::mem::take(&mut self.is_sync_due) {
+        if self.out_of_band_writers.catch_up_rest().is_none()
+            && std::mem::take(&mut self.is_sync_due)
+        {
             self.sync_all();
             self.run();
             active = true;
