@@ -9,6 +9,7 @@
 
 use std::{
     collections::BTreeSet,
+    io,
     os::unix::fs::MetadataExt as _,
     sync::Arc,
     time::{Duration, Instant},
@@ -36,7 +37,7 @@ mod looking;
 #[cfg(test)]
 pub(super) mod tests;
 
-use self::looking::{DuePart, scan_parts};
+use self::looking::{DuePart, EditSearch, ParentState, scan_parts};
 
 /// How long start-up waits for the scan. After that, the scan continues in the background.
 const FOREGROUND_LIMIT: Duration = Duration::from_secs(1);
@@ -52,6 +53,8 @@ const PARTS_MAX: usize = 1_024;
 const TICK_MAX: Duration = Duration::from_millis(100);
 /// Within this time, an out-of-band write is either marked as dirty or stored as a suspect.
 const DETECTION_SECONDS_MAX: i64 = if cfg!(test) { 2 } else { 15 };
+/// A running data path gives a sign of life within this time after each write.
+const SILENCE_SECONDS_MAX: i64 = 15;
 
 /// What was known about the directories when a data path stopped.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -95,6 +98,12 @@ impl KnownCopyState {
     pub(super) const fn of_killed(alive: FileTime) -> Self {
         let until = FileTime { seconds: alive.seconds - DETECTION_SECONDS_MAX, ..alive };
         Self { until, roots: Vec::new() }
+    }
+
+    /// After an unclean stop, returns the time after which no write was the data path's own.
+    pub(super) fn surely_dead_at(&self) -> Option<FileTime> {
+        let seconds = self.until.seconds + DETECTION_SECONDS_MAX + SILENCE_SECONDS_MAX;
+        self.roots.is_empty().then_some(FileTime { seconds, ..self.until })
     }
 
     pub(super) const fn until(&self) -> FileTime {
@@ -148,48 +157,59 @@ struct OfflineChangeScan {
     due: Vec<DuePart>,
     found: BTreeSet<DirtyItem>,
     everything: bool,
-    edited: BTreeSet<u8>,
-    on_edits: Option<EditHandler>,
+    edits: EditSearch,
 }
 
-/// Receives the numbers of the replicated directories in which files were written or created.
-pub(super) type EditHandler = Box<dyn FnOnce(&BTreeSet<u8>) + Send>;
+/// Receives the numbers of the replicated directories in which files were written or created. It
+/// fails if it cannot record them durably.
+type EditHandler<'a> = &'a mut dyn FnMut(&BTreeSet<u8>) -> io::Result<()>;
 
 impl OfflineChangeScan {
     fn new(places: ReplicatedDirectories, known: KnownCopyState) -> Self {
         let same = known.roots.is_empty() || root_inodes(&places) == known.roots;
         // If the clock was set back, file times prove nothing, so everything counts as changed.
         let everything = !same || time(ClockId::Realtime) < known.until;
-        let due =
-            places.tops().map(|place| DuePart::Directory { place, above_changed: false }).collect();
-        let (found, edited, on_edits) = Default::default();
-        Self { places, known, due, found, everything, edited, on_edits }
+        let due = places
+            .tops()
+            .map(|place| DuePart::Directory { place, above: ParentState::Unchanged })
+            .collect();
+        Self {
+            places,
+            known,
+            due,
+            found: BTreeSet::new(),
+            everything,
+            edits: EditSearch::default(),
+        }
+    }
+
+    fn has_finished(&self) -> bool {
+        let seeks_edits = || self.places.tops().any(|top| self.edits.since_in(top.root).is_some());
+        self.due.is_empty() || self.everything && !seeks_edits()
     }
 
     /// Continues the scan for about `span`. Returns whether the scan has finished.
     fn go_on(&mut self, span: Duration) -> bool {
         let end = Instant::now() + span;
-        while !self.everything && !self.due.is_empty() {
-            let Self { places, known, due, found, everything, edited, .. } = self;
+        while !self.has_finished() {
+            let Self { places, known, due, found, everything, edits } = self;
             let parts = due.split_off(due.len().saturating_sub(PARTS_MAX));
-            for findings in scan_parts(parts, places, known, end) {
+            for findings in scan_parts(parts, places, known, edits, end) {
                 due.extend(findings.due);
-                found.extend(findings.changed);
-                edited.extend(findings.edited);
+                found.extend(findings.changed.into_iter().filter(|_| !*everything));
+                edits.roots.extend(findings.edited);
                 *everything |= findings.is_unreadable || found.len() > FOUND_MAX;
             }
             if Instant::now() >= end {
                 break;
             }
         }
-        self.everything || self.due.is_empty()
+        self.has_finished()
     }
 
     /// Marks the changed items as dirty, and removes the timestamp from the write-intent log.
-    fn mark(self, table: &mut DirtySet) -> Vec<DirtyRegionId> {
-        if let Some(on_edits) = self.on_edits.filter(|_| !self.edited.is_empty()) {
-            on_edits(&self.edited);
-        }
+    fn mark(self, table: &mut DirtySet, on_edits: EditHandler<'_>) -> Vec<DirtyRegionId> {
+        let recorded = on_edits(&self.edits.roots);
         let dirty_regions: Vec<DirtyRegionId> = if self.everything {
             vec![DirtyRegionId::EVERYTHING]
         } else {
@@ -204,8 +224,10 @@ impl OfflineChangeScan {
         }
         // If this fails, the dirty regions remain in memory. The timestamp also remains in the log,
         // so a crash would cause a new scan.
-        if let Err(error) = table.persist(&dirty_regions).and_then(|()| table.set_known(None)) {
-            tracing::error!(%error, "cannot record the offline changes in the write-intent log");
+        let recorded = table.persist(&dirty_regions).map_err(io::Error::other).and(recorded);
+        if let Err(error) = recorded.and_then(|()| table.set_known(None).map_err(io::Error::other))
+        {
+            tracing::error!(%error, "cannot record the offline changes in the state directory");
         }
         dirty_regions
     }
@@ -291,18 +313,21 @@ impl BackgroundSearch {
     /// If the write-intent log has a timestamp, scans for offline changes and marks them as dirty.
     /// Returns `None` if no scan is needed or the scan has already finished. Call this only after
     /// mounting over the directories, so that no further change can bypass the data path.
+    ///
+    /// Files that were written after `edits_since` count as edits.
     pub(super) fn begin(
         table: &mut DirtySet,
         places: &ReplicatedDirectories,
         waker: &Arc<Waker>,
-        on_edits: Option<EditHandler>,
+        edits_since: Option<FileTime>,
+        on_edits: EditHandler<'_>,
     ) -> Option<Self> {
         let known = &KnownCopyState::decode(table.known()?)?;
         let foreground_limit = foreground_limit(known);
         let mut search = OfflineChangeScan::new(places.clone(), known.clone());
-        search.on_edits = on_edits;
+        search.edits.since = edits_since;
         if search.go_on(foreground_limit) {
-            search.mark(table);
+            search.mark(table, on_edits);
             return None;
         }
         let looking = Self(HelperThread::new("havre-look", Arc::clone(waker)));
@@ -320,10 +345,14 @@ impl BackgroundSearch {
 
     /// Returns the newly dirty regions if the scan has finished. Otherwise keeps the scan running
     /// and returns `None`.
-    pub(super) fn ended(&self, table: &mut DirtySet) -> Option<Vec<DirtyRegionId>> {
+    pub(super) fn ended(
+        &self,
+        table: &mut DirtySet,
+        on_edits: EditHandler<'_>,
+    ) -> Option<Vec<DirtyRegionId>> {
         let (search, ended) = self.0.result()?;
         if ended {
-            return Some(search.mark(table));
+            return Some(search.mark(table, on_edits));
         }
         self.go_on(search);
         None

@@ -155,7 +155,8 @@ impl SourceDataPath {
                     syncs_prove: settings.trust.holds(),
                     ..SourceConfig::new(settings.module, settings.signature, rfs, bytes)
                 };
-                let offline_scan = BackgroundSearch::begin(&mut table, &places, waker, None);
+                let offline_scan =
+                    BackgroundSearch::begin(&mut table, &places, waker, None, &mut |_| Ok(()));
                 let intent = Intent::recovered(table.dirty_regions());
                 let rng = Rng::new(settings.seed ^ clock::now().as_nanos());
                 let machine = ReplicationSource::new(config, generation, intent, rng);
@@ -242,7 +243,9 @@ impl SourceDataPath {
     /// When the scan has finished, marks the offline changes as dirty and admits the target.
     fn take_offline_changes(&mut self) -> bool {
         let Some(offline_scan) = &self.offline_scan else { return false };
-        let Some(dirty_regions) = offline_scan.ended(&mut self.files.dirty) else { return false };
+        let Some(dirty_regions) = offline_scan.ended(&mut self.files.dirty, &mut |_| Ok(())) else {
+            return false;
+        };
         self.offline_scan = None;
         let reason = "this copy was changed while it was not being replicated".to_owned();
         self.marked(dirty_regions, reason);

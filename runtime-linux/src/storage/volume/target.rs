@@ -125,7 +125,8 @@ impl TargetDataPath {
     ) -> Result<Self, (DirtySet, VolumeError)> {
         let parts = DirectWriter::new(&settings.state_dir).and_then(|direct| {
             let (places, ring, syncer) = Self::prepare(settings, waker)?;
-            Ok((TargetQuarantine::begin(settings, &places, waker)?, places, direct, ring, syncer))
+            let quarantine = TargetQuarantine::begin(settings, &places, generation, waker)?;
+            Ok((quarantine, places, direct, ring, syncer))
         });
         let (mut quarantine, mut places, direct, ring, syncer) = match parts {
             Ok(parts) => parts,
@@ -144,9 +145,9 @@ impl TargetDataPath {
             settings.rfs.directories.iter().for_each(|dir| readonly::uncover(&dir.dir));
             return Err((table, VolumeError::Unsynced));
         }
-        let on_edits = duty::for_offline_edits(settings, &table, generation);
-        let offline_scan = BackgroundSearch::begin(&mut table, applier.places(), waker, on_edits);
-        quarantine.adopt_wider_duty(settings, applier.places());
+        let (since, places) = (duty::edits_since(settings, &table), &*applier.places());
+        let on_edits = &mut |roots: &_| quarantine.keep_edits(settings, places, roots);
+        let offline_scan = BackgroundSearch::begin(&mut table, places, waker, since, on_edits);
         let (link, signature) =
             settings.link().renewed().unwrap_or((settings.link(), settings.signature));
         let config = TargetConfig {
@@ -237,10 +238,10 @@ impl TargetDataPath {
             | self.turn_quarantine(now)
             | self.take_searched_dirty_regions();
         if let Some(offline_scan) = &self.offline_scan {
-            let ended = offline_scan.ended(&mut self.files.dirty).is_some();
-            if self.offline_scan.take_if(|_| ended).is_some() {
-                self.quarantine.adopt_wider_duty(&self.settings, self.files.applier.places());
-            }
+            let places = self.files.applier.places();
+            let keep = &mut |roots: &_| self.quarantine.keep_edits(&self.settings, places, roots);
+            let ended = offline_scan.ended(&mut self.files.dirty, keep).is_some();
+            self.offline_scan.take_if(|_| ended);
             active |= ended;
         } else if !self.waits() {
             self.handle_timeout(now);

@@ -22,7 +22,7 @@ use havre_replication::{
     files::directories::ReplicatedDirectories,
     fs::{OpenFor, is_absent},
 };
-use rustix::fs::{AtFlags, FileType, RawDir, Stat, StatxFlags, StatxTimestamp};
+use rustix::fs::{AtFlags, FileType, RawDir, Stat, Statx, StatxFlags, StatxTimestamp};
 
 use super::KnownCopyState;
 use crate::storage::volume::fs::descriptor;
@@ -33,17 +33,42 @@ const NAMES_MAX: usize = 2_048;
 const THREADS_MAX: usize = 8;
 const PARTS_PER_THREAD: usize = 8;
 
+/// What has happened to the directory that holds an entry.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ParentState {
+    Unchanged,
+    Changed,
+    /// Its whole tree is dirty, so only edits are left to find.
+    Covered,
+}
+
+/// The search for *edits*: files with new content, and not merely another owner or mode.
+#[derive(Debug, Default)]
+pub(super) struct EditSearch {
+    /// `None` if edits need not be told from other changes.
+    pub(super) since: Option<FileTime>,
+    /// The replicated directories in which an edit was found.
+    pub(super) roots: BTreeSet<u8>,
+}
+
+impl EditSearch {
+    /// Returns the time if edits are still sought in this replicated directory.
+    pub(super) fn since_in(&self, root: u8) -> Option<FileTime> {
+        self.since.filter(|_| !self.roots.contains(&root))
+    }
+}
+
 /// A unit of work for one thread.
 #[derive(Debug)]
 pub(super) enum DuePart {
     Directory {
         place: Location,
-        above_changed: bool,
+        above: ParentState,
     },
     /// Entries of a directory that are not themselves directories.
     Names {
         directory: Location,
-        changed: bool,
+        state: ParentState,
         names: Vec<CString>,
     },
 }
@@ -65,6 +90,7 @@ pub(super) fn scan_parts(
     parts: Vec<DuePart>,
     places: &ReplicatedDirectories,
     known: &KnownCopyState,
+    edits: &EditSearch,
     end: Instant,
 ) -> Vec<Findings> {
     let wanted = (parts.len() / PARTS_PER_THREAD).min(THREADS_MAX);
@@ -76,7 +102,7 @@ pub(super) fn scan_parts(
     let parts = Mutex::new(parts);
     let next = || parts.lock().unwrap_or_else(PoisonError::into_inner).pop();
     let work = || {
-        let mut scanner = Scanner { places, known, findings: Findings::default() };
+        let mut scanner = Scanner { places, known, edits, findings: Findings::default() };
         while let Some(part) = next() {
             scanner.scan(&part);
             if Instant::now() >= end || scanner.findings.changed.len() > super::FOUND_MAX {
@@ -101,6 +127,7 @@ pub(super) fn scan_parts(
 struct Scanner<'a> {
     places: &'a ReplicatedDirectories,
     known: &'a KnownCopyState,
+    edits: &'a EditSearch,
     findings: Findings,
 }
 
@@ -109,11 +136,11 @@ impl Scanner<'_> {
         let (DuePart::Directory { place: directory, .. } | DuePart::Names { directory, .. }) = part;
         // Open the directory by path each time, because the application may rename directories.
         let looked = self.places.open(directory, OpenFor::Entries).and_then(|dir| match part {
-            DuePart::Directory { above_changed, .. } => {
-                self.directory(descriptor(&*dir).as_fd(), directory, *above_changed)
+            DuePart::Directory { above, .. } => {
+                self.directory(descriptor(&*dir).as_fd(), directory, *above)
             }
-            DuePart::Names { changed, names, .. } => {
-                self.names(descriptor(&*dir).as_fd(), directory, *changed, names)
+            DuePart::Names { state, names, .. } => {
+                self.names(descriptor(&*dir).as_fd(), directory, *state, names)
             }
         });
         if let Err(error) = looked
@@ -121,6 +148,7 @@ impl Scanner<'_> {
         {
             tracing::warn!(%directory, %error, "cannot scan the directory for offline changes");
             self.findings.is_unreadable = true;
+            self.check_edit(directory.root, |_| true);
         }
     }
 
@@ -128,20 +156,30 @@ impl Scanner<'_> {
         &mut self,
         dir: BorrowedFd<'_>,
         directory: &Location,
-        above_changed: bool,
+        above: ParentState,
     ) -> io::Result<()> {
-        let about = rustix::fs::fstat(dir)?;
-        let changed = self.known.is_before(&about);
-        if changed && above_changed {
+        let changed = self.known.is_before(&rustix::fs::fstat(dir)?);
+        if changed && !directory.path.is_empty() {
+            self.check_edit(directory.root, |since| has_arrived(dir, c".", c"..", since));
+        }
+        let found = &mut self.findings.changed;
+        let state = match (above, changed) {
+            (ParentState::Covered, _) => ParentState::Covered,
+            (_, false) => ParentState::Unchanged,
             // The directory may have been moved here. Its contents would then still have their old
             // times, so the whole tree counts as changed.
-            self.findings.changed.push(DirtyItem::Tree { directory: directory.clone() });
-            self.findings.edited.extend(is_edited(dir, c".", self.known).then_some(directory.root));
+            (ParentState::Changed, true) => {
+                found.push(DirtyItem::Tree { directory: directory.clone() });
+                ParentState::Covered
+            }
+            (ParentState::Unchanged, true) => {
+                found.push(DirtyItem::Attributes { at: directory.clone() });
+                found.push(DirtyItem::Entries { directory: directory.clone() });
+                ParentState::Changed
+            }
+        };
+        if state == ParentState::Covered && self.edits.since_in(directory.root).is_none() {
             return Ok(());
-        }
-        if changed {
-            self.findings.changed.push(DirtyItem::Attributes { at: directory.clone() });
-            self.findings.changed.push(DirtyItem::Entries { directory: directory.clone() });
         }
         let (mut memory, mut others) = ([MaybeUninit::uninit(); 32 << 10], Vec::new());
         let mut entries = RawDir::new(dir, &mut memory);
@@ -158,7 +196,7 @@ impl Scanner<'_> {
             } else if name != c"." && name != c".." {
                 let place = directory.join(name.to_bytes());
                 if !self.places.excludes_as(&place, || true) {
-                    self.findings.due.push(DuePart::Directory { place, above_changed: changed });
+                    self.findings.due.push(DuePart::Directory { place, above: state });
                 }
             }
         }
@@ -167,28 +205,41 @@ impl Scanner<'_> {
         let mut names = Vec::from_iter(others.into_iter().map(|(_, name)| name));
         while names.len() > NAMES_MAX {
             let (directory, names) = (directory.clone(), names.split_off(names.len() - NAMES_MAX));
-            self.findings.due.push(DuePart::Names { directory, changed, names });
+            self.findings.due.push(DuePart::Names { directory, state, names });
         }
-        self.names(dir, directory, changed, &names)
+        self.names(dir, directory, state, &names)
     }
 
-    /// Checks the given entries of a directory. `changed` says whether the directory itself
-    /// changed.
+    fn check_edit(&mut self, root: u8, is_edit: impl FnOnce(FileTime) -> bool) {
+        self.findings.edited.extend(self.edits.since_in(root).is_some_and(is_edit).then_some(root));
+    }
+
+    /// Checks the given entries of a directory.
     fn names(
         &mut self,
         dir: BorrowedFd<'_>,
         directory: &Location,
-        changed: bool,
+        state: ParentState,
         names: &[CString],
     ) -> io::Result<()> {
         for name in names {
             let Some(stat) = stat(dir, name)?.filter(|stat| self.known.is_before(stat)) else {
                 continue;
             };
-            let (place, found) = (directory.join(name.to_bytes()), &mut self.findings.changed);
+            let place = directory.join(name.to_bytes());
             if self.places.excludes_as(&place, || false) {
                 continue;
             }
+            let is_file = FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile;
+            if is_file && stat.st_size > 0 {
+                self.check_edit(directory.root, |since| {
+                    is_written(dir, name, since) || has_arrived(dir, name, c".", since)
+                });
+            }
+            if state == ParentState::Covered {
+                continue;
+            }
+            let (changed, found) = (state == ParentState::Changed, &mut self.findings.changed);
             // If the directory changed, its `Entries` item already covers the file's attributes and
             // first region.
             if !changed {
@@ -200,10 +251,6 @@ impl Scanner<'_> {
                 }
             }
             let large = u64::try_from(stat.st_size).unwrap_or(0) > REGION_BYTES;
-            let is_file = FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile;
-            if is_file && stat.st_size > 0 && is_edited(dir, name, self.known) {
-                self.findings.edited.insert(directory.root);
-            }
             if is_file && (large || !changed) {
                 found.push(DirtyItem::File { file: place });
             }
@@ -220,10 +267,23 @@ fn stat(dir: BorrowedFd<'_>, name: &CStr) -> io::Result<Option<Stat>> {
     }
 }
 
-/// Returns whether an entry has new content, and not merely another owner or mode.
-fn is_edited(dir: BorrowedFd<'_>, name: &CStr, known: &KnownCopyState) -> bool {
-    let is_new =
-        |it: StatxTimestamp| FileTime { seconds: it.tv_sec, nanoseconds: it.tv_nsec } > known.until;
-    rustix::fs::statx(dir, name, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::MTIME | StatxFlags::BTIME)
-        .is_ok_and(|it| is_new(it.stx_mtime) || is_new(it.stx_btime))
+/// Returns the times of an entry if it has changed after `since`.
+fn changed_times(dir: BorrowedFd<'_>, name: &CStr, since: FileTime) -> Option<Statx> {
+    let wanted = StatxFlags::CTIME | StatxFlags::MTIME | StatxFlags::BTIME;
+    let times = rustix::fs::statx(dir, name, AtFlags::SYMLINK_NOFOLLOW, wanted).ok();
+    times.filter(|it| is_after(it.stx_ctime, since))
+}
+
+fn is_after(time: StatxTimestamp, since: FileTime) -> bool {
+    FileTime { seconds: time.tv_sec, nanoseconds: time.tv_nsec } > since
+}
+
+fn is_written(dir: BorrowedFd<'_>, name: &CStr, since: FileTime) -> bool {
+    let times = changed_times(dir, name, since);
+    times.is_some_and(|it| is_after(it.stx_mtime, since) || is_after(it.stx_btime, since))
+}
+
+/// Returns whether an entry may have been moved into `parent`, which leaves its own times old.
+fn has_arrived(dir: BorrowedFd<'_>, name: &CStr, parent: &CStr, since: FileTime) -> bool {
+    changed_times(dir, name, since).is_some() && is_written(dir, parent, since)
 }

@@ -167,3 +167,25 @@ fn a_write_just_before_the_last_sign_of_life_is_found_after_a_crash() {
     assert!(!search.everything);
     assert!(search.found.contains(&DirtyItem::Tree { directory: at("c") }));
 }
+
+#[test]
+fn an_edit_is_told_from_other_changes_wherever_it_lies() {
+    for (script, is_edit) in [
+        ("chmod -R g+w .", false),
+        ("rm a/b/f", false),
+        ("chmod -R g+w .; echo more >>a/b/f", true),
+        ("mv a/f a/b/moved", true),
+        ("mv a/b c/moved", true),
+    ] {
+        let (dir, known) = copy();
+        let mut shell = std::process::Command::new("sh");
+        assert!(shell.args(["-ec", script]).current_dir(&dir).status().expect("sh").success());
+        for everything in [false, true] {
+            let mut search =
+                OfflineChangeScan::new(search(dir.path(), &known).places, known.clone());
+            (search.everything, search.edits.since) = (everything, Some(known.until));
+            while !search.go_on(Duration::ZERO) {}
+            assert_eq!(search.edits.roots.contains(&0), is_edit, "{script}, {everything}");
+        }
+    }
+}

@@ -9,9 +9,10 @@
 //! | a directory is new in the module, or one of its exclusions was removed | that directory |
 //! | a directory was unmounted while it was replicated | that directory |
 //! | a directory's label shows that it holds a different copy | that directory |
-//! | files were edited on a primary after its stop | that directory |
+//! | files were edited on a primary after its stop, or on any node after a crash | that directory |
 
 use std::{
+    collections::BTreeSet,
     io,
     path::{Path, PathBuf},
 };
@@ -19,7 +20,7 @@ use std::{
 use havre_core::{
     config::module::ReplicatedConfig,
     generation::Generation,
-    replication::{intent::DirtyRegionId, quarantine::CopyReplacement},
+    replication::{intent::DirtyRegionId, quarantine::CopyReplacement, record::FileTime},
     status::QuarantinedFiles,
 };
 use havre_replication::files::dirty_set::DirtySet;
@@ -32,7 +33,7 @@ use serde::{Deserialize, Serialize};
 use crate::storage::volume::{
     error::VolumeError,
     label::{CopyLabels, DirectoryFinding},
-    offline_changes::EditHandler,
+    offline_changes::KnownCopyState,
     quarantined::{forget_replicated_files, quarantined_folders},
     settings::VolumeSettings,
 };
@@ -117,7 +118,7 @@ pub(in crate::storage::volume) fn before_following(
     Ok(())
 }
 
-fn save_widened(
+pub(super) fn save_widened(
     settings: &VolumeSettings,
     duty: QuarantineDuty,
     earlier: Option<&QuarantineDuty>,
@@ -140,33 +141,30 @@ pub(in crate::storage::volume) fn after_serving(settings: &VolumeSettings, table
     }
 }
 
-/// Returns the handler for offline edits if this node was primary until its stop. An administrator
-/// expects such edits to last, but the other node becomes primary if it is started first.
-pub(super) fn for_offline_edits(
+/// Returns the time after which offline edits must be kept, if this node may have been primary. An
+/// administrator expects such edits to last, but the other node may have become primary since.
+pub(super) fn edits_since(settings: &VolumeSettings, table: &DirtySet) -> Option<FileTime> {
+    let known = KnownCopyState::decode(table.known()?)?;
+    let served = QuarantineRecords::at(&settings.state_dir).read::<Vec<u8>>(SERVED);
+    let may_have_served = !served.is_ok_and(|it| it.as_deref() != table.known());
+    known.surely_dead_at().or(may_have_served.then_some(known.until()))
+}
+
+/// Adds the directories with the numbers `roots` to `duty`. Returns `None` if it has them all.
+pub(super) fn with_edits(
     settings: &VolumeSettings,
-    table: &DirtySet,
-    generation: Generation,
-) -> Option<EditHandler> {
-    let (records, settings) = (QuarantineRecords::at(&settings.state_dir), settings.clone());
-    if records.read::<Vec<u8>>(SERVED).ok()?? != table.known()? {
-        return None;
+    mut duty: QuarantineDuty,
+    roots: &BTreeSet<u8>,
+) -> Option<QuarantineDuty> {
+    let before = duty.directories.len();
+    for root in roots {
+        let dir = settings.rfs.directories[usize::from(*root)].dir.clone();
+        duty.directories
+            .entry(dir)
+            .or_insert(CopyReplacement { is_related: true, ..Default::default() });
     }
-    Some(Box::new(move |roots| {
-        let (pending, name) = (records.duty().ok().flatten(), generation.to_string());
-        let mut duty = pending.clone().unwrap_or(QuarantineDuty { name, ..Default::default() });
-        let before = duty.directories.len();
-        for root in roots {
-            let dir = settings.rfs.directories[usize::from(*root)].dir.clone();
-            duty.directories
-                .entry(dir)
-                .or_insert(CopyReplacement { is_related: true, ..Default::default() });
-        }
-        if duty.directories.len() > before
-            && let Err(error) = save_widened(&settings, duty, pending.as_ref())
-        {
-            tracing::error!(%error, "cannot record that the next resync must quarantine files");
-        }
-    }))
+    let is_wider = duty.directories.len() > before;
+    is_wider.then_some(QuarantineDuty { is_cleared: false, question: None, ..duty })
 }
 
 /// Returns what this node replicated when it was last a source or target. The list is empty if that

@@ -11,10 +11,11 @@
 //!                          |--- consent --- paused <----------------------------|
 //! ```
 
-use std::{io, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
 
 use havre_core::{
     effect::VolumeEvent,
+    generation::Generation,
     replication::{
         quarantine::{CopySize, ReplacementConcern},
         stream::{STREAM_PROTOCOL_SIZES, ToSource},
@@ -57,24 +58,30 @@ pub(super) struct TargetQuarantine {
     /// earlier resync attempt.
     pub(super) has_event: bool,
     consent_due: Instant,
+    /// It names the folder of a duty that arises later.
+    generation: Generation,
     waker: Arc<Waker>,
+}
+
+fn measure(places: &ReplicatedDirectories, waker: &Arc<Waker>) -> HelperThread<Vec<CopySize>> {
+    let (helper, mut places) =
+        (HelperThread::new("havre-measure", Arc::clone(waker)), places.clone());
+    // The data path's loop may exit before the result is ready.
+    helper.run(move |results| drop(results.send(directory_sizes(&mut places))));
+    helper
 }
 
 impl TargetQuarantine {
     pub(super) fn begin(
         settings: &VolumeSettings,
         places: &ReplicatedDirectories,
+        generation: Generation,
         waker: &Arc<Waker>,
     ) -> Result<Self, VolumeError> {
         let records = QuarantineRecords::at(&settings.state_dir);
         let duty = records.duty().map_err(|error| VolumeError::during("quarantine", error))?;
-        let measurer = duty.as_ref().filter(|duty| !duty.is_cleared).map(|_| {
-            let (helper, mut places) =
-                (HelperThread::new("havre-measure", Arc::clone(waker)), places.clone());
-            // The data path's loop may exit before the result is ready.
-            helper.run(move |results| drop(results.send(directory_sizes(&mut places))));
-            helper
-        });
+        let measurer =
+            duty.as_ref().filter(|duty| !duty.is_cleared).map(|_| measure(places, waker));
         Ok(Self {
             has_event: duty.as_ref().is_some_and(|duty| duty.is_cleared),
             records,
@@ -84,22 +91,25 @@ impl TargetQuarantine {
             protocol: 0,
             awaits_sizes: false,
             consent_due: Instant::ZERO,
+            generation,
             waker: Arc::clone(waker),
         })
     }
 
-    /// Starts anew if the scan for offline changes has added directories to the duty.
-    pub(super) fn adopt_wider_duty(
+    /// Adds the directories with offline edits to the duty. This data path obeys the wider duty even
+    /// if saving it fails.
+    pub(super) fn keep_edits(
         &mut self,
         settings: &VolumeSettings,
         places: &ReplicatedDirectories,
-    ) {
-        let width = |duty: &Option<QuarantineDuty>| duty.as_ref().map(|it| it.directories.len());
-        if self.records.duty().is_ok_and(|saved| width(&saved) > width(&self.duty))
-            && let Ok(wider) = Self::begin(settings, places, &self.waker)
-        {
-            *self = Self { has_event: self.has_event, ..wider };
-        }
+        roots: &BTreeSet<u8>,
+    ) -> io::Result<()> {
+        let name = self.generation.to_string();
+        let present = self.duty.clone().unwrap_or(QuarantineDuty { name, ..Default::default() });
+        let Some(wider) = duty::with_edits(settings, present, roots) else { return Ok(()) };
+        let earlier = self.duty.replace(wider.clone());
+        self.measurer.get_or_insert_with(|| measure(places, &self.waker));
+        duty::save_widened(settings, wider, earlier.as_ref())
     }
 
     /// Returns whether the target must wait before it connects to the source.
@@ -212,7 +222,7 @@ impl TargetDataPath {
             quarantine.take_consent();
         }
         if let Err(error) = quarantine.save() {
-            // The record on the disk still demands the quarantine, so nothing is at risk.
+            // The old record or a new scan still demands the quarantine, so nothing is at risk.
             tracing::warn!(%error, "the state of the quarantine cannot be saved");
         }
         match quarantine.question_text() {
@@ -230,7 +240,7 @@ impl TargetDataPath {
         let aside = self.quarantine.duty.as_ref().and_then(|duty| {
             let all = self.settings.rfs.directories.iter().zip(0..=u8::MAX);
             let due = all.filter(|(config, _)| duty.directories.contains_key(&config.dir));
-            let roots = std::collections::BTreeSet::from_iter(due.map(|(_, root)| root));
+            let roots = BTreeSet::from_iter(due.map(|(_, root)| root));
             let replicated = || replicated_files(&self.settings.state_dir);
             (!roots.is_empty()).then(|| FileQuarantine::new(&duty.name, roots, replicated()))
         });

@@ -7,7 +7,7 @@ use havre_harness::need;
 use havre_replication::files::dirty_set::DirtySet;
 
 use super::*;
-use crate::storage::volume::offline_changes::tests::IMPATIENT;
+use crate::storage::volume::offline_changes::{KnownCopyState, tests::IMPATIENT};
 
 /// Returns a stopped pair. Before the stop, both nodes had some files and were in sync.
 fn stopped() -> Pair {
@@ -101,6 +101,25 @@ fn edits_on_a_stopped_primary_are_quarantined_if_the_other_node_starts_first() {
         let mut search = std::process::Command::new("grep");
         search.args(["-rqx", "-e", "conf", "-e", "conf, edited"]).arg(pair.target.path(".havre"));
         assert_eq!(search.status().expect("it runs").success(), is_edited);
+        pair.assert_equal_at_the_end();
+    }
+}
+
+#[test]
+fn edits_after_a_crash_are_quarantined_even_if_the_duty_cannot_be_saved() {
+    need::root();
+    for (dead_seconds, is_edit) in [(60, true), (0, false)] {
+        let mut pair = stopped();
+        fs::write(pair.target.path("conf/lib/f"), b"edited").expect("write");
+        let mut alive = KnownCopyState::now();
+        alive.seconds -= dead_seconds;
+        let known = KnownCopyState::of_killed(alive).encode();
+        table(&pair.target).set_known(Some(known)).expect("the log is writable");
+        fs::create_dir(pair.target.settings.state_dir.join("quarantine-duty.new")).expect("mkdir");
+        start_again(&mut pair);
+        let search = "grep -rqx edited .havre";
+        assert_eq!(own_files::succeeds(0, &pair.target.dir, search), is_edit);
+        assert_eq!(table(&pair.target).known().is_some(), is_edit, "a crash repeats the scan");
         pair.assert_equal_at_the_end();
     }
 }
