@@ -14,6 +14,7 @@ use std::{collections::HashMap, os::fd::BorrowedFd, path::PathBuf, sync::Arc};
 
 use havre_core::{
     config::module::WriteMode,
+    effect::VolumeEvent,
     generation::Generation,
     ids::OpId,
     machine::Machine as _,
@@ -87,6 +88,8 @@ enum PendingOperation {
 /// What the helper threads report.
 pub(super) enum SourceReport {
     Synced(bool),
+    /// The mounts inside the directories may end now. Contains the warnings about them.
+    MountsRescued(Vec<String>),
     /// The file system was synced for this barrier.
     Flushed(RequestTicket, std::io::Result<()>),
     WrittenBack,
@@ -450,6 +453,10 @@ impl SourceDataPath {
             match report {
                 SourceReport::Synced(ok) => self.feed(SourceInput::Synced { ok }),
                 SourceReport::Flushed(ticket, result) => self.flushed(ticket, result),
+                SourceReport::MountsRescued(texts) => {
+                    self.state.reports.events.extend(texts.into_iter().map(VolumeEvent::Warning));
+                    self.write_back();
+                }
                 SourceReport::WrittenBack => self.written_back(),
             }
             active = true;

@@ -4,10 +4,10 @@
 use std::{
     collections::BTreeSet,
     ffi::OsStr,
-    io,
+    fs, io,
     os::{
         fd::{AsFd as _, OwnedFd},
-        unix::ffi::OsStrExt as _,
+        unix::{ffi::OsStrExt as _, fs::DirBuilderExt as _},
     },
     path::{Path, PathBuf},
 };
@@ -40,6 +40,8 @@ const KERNEL_KINDS: &str = "binfmt_misc bpf cgroup cgroup2 configfs debugfs devp
     tracefs";
 /// A file system in memory is accepted at or below a directory with one of these names.
 const VOLATILE_NAMES: [&str; 6] = ["dev", "proc", "run", "shm", "sys", "tmp"];
+/// Where any other file system in memory stays mounted after the primary's role has ended.
+const RESCUED: &str = "/run/havre/not-replicated";
 
 /// Returns whether the application can store nothing lasting in a mount. `inside` is its path
 /// within the replicated directory.
@@ -141,16 +143,6 @@ impl HiddenMount {
     pub(super) fn all_inside(directory: &Path) -> Vec<Self> {
         let all = mounts_inside(directory);
         let outermost = all.iter().filter(|(_, it)| all.iter().all(|(_, up)| up.id != it.parent));
-        let clone = |point: &Path| {
-            let flags = OpenTreeFlags::OPEN_TREE_CLONE
-                | OpenTreeFlags::OPEN_TREE_CLOEXEC
-                | OpenTreeFlags::AT_EMPTY_PATH
-                | OpenTreeFlags::AT_RECURSIVE;
-            let tree = open_tree(open(point)?, c"", flags)?;
-            // Unmounting the clone must not propagate to the original.
-            restrict(tree.as_fd(), StatVfsMountFlags::empty(), MountPropagationFlags::PRIVATE)?;
-            Ok(tree)
-        };
         let hide = |(inside, mount): &(PathBuf, MountEntry)| {
             let tree = match hides_data(directory, inside, mount) {
                 true => Err(io::Error::other("it would hide replicated files")),
@@ -163,13 +155,56 @@ impl HiddenMount {
 
     /// Attaches the clone on Havre's mount, which another thread must be serving.
     pub(super) fn show(self) {
-        let flags =
-            MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH | MoveMountFlags::MOVE_MOUNT_T_EMPTY_PATH;
-        let attach = |tree| Ok(move_mount(tree, c"", open(&self.point)?, c"", flags)?);
-        if let Err(error) = self.tree.and_then(attach) {
+        if let Err(error) = self.tree.and_then(|tree| attach(tree, &self.point)) {
             tracing::warn!(place = %self.point.display(), %error, "this mount stays hidden");
         }
     }
+}
+
+/// Returns the file systems in memory that are mounted at replicated places of `directory`. Their
+/// files exist nowhere else, and would vanish together with Havre's mount.
+pub(super) fn data_in_memory(
+    directory: &Path,
+    root: u8,
+    places: &ReplicatedDirectories,
+) -> Vec<PathBuf> {
+    let holds_data = |(inside, mount): &(PathBuf, MountEntry)| {
+        let place = Location::new(root, inside.as_os_str().as_bytes());
+        is_in_memory(mount) && !holds_no_data(mount, inside) && !places.excludes_as(&place, || true)
+    };
+    mounts_inside(directory).into_iter().filter(holds_data).map(|it| it.1.point).collect()
+}
+
+/// Mounts the file system at `point` a second time, unless it is empty, and returns that place.
+/// Another thread must be serving Havre's mount.
+pub(super) fn rescue(point: &Path) -> io::Result<Option<PathBuf>> {
+    let tree = clone(point)?;
+    if fs::read_dir(magic_path(tree.as_fd(), ITSELF))?.next().is_none() {
+        return Ok(None);
+    }
+    let rustix::fs::Stat { st_dev: device, st_ino: inode, .. } = rustix::fs::fstat(&tree)?;
+    let place = Path::new(RESCUED).join(format!("{device}-{inode}"));
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(&place)?;
+    if rustix::fs::stat(&place)?.st_dev != device {
+        attach(tree, &place)?;
+    }
+    Ok(Some(place))
+}
+
+fn clone(point: &Path) -> io::Result<OwnedFd> {
+    let flags = OpenTreeFlags::OPEN_TREE_CLONE
+        | OpenTreeFlags::OPEN_TREE_CLOEXEC
+        | OpenTreeFlags::AT_EMPTY_PATH
+        | OpenTreeFlags::AT_RECURSIVE;
+    let tree = open_tree(open(point)?, c"", flags)?;
+    // Unmounting the clone must not propagate to the original.
+    restrict(tree.as_fd(), StatVfsMountFlags::empty(), MountPropagationFlags::PRIVATE)?;
+    Ok(tree)
+}
+
+fn attach(tree: OwnedFd, point: &Path) -> io::Result<()> {
+    let flags = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH | MoveMountFlags::MOVE_MOUNT_T_EMPTY_PATH;
+    Ok(move_mount(tree, c"", open(point)?, c"", flags)?)
 }
 
 /// Makes a call that removes or renames an entry of a backing directory through descriptors.

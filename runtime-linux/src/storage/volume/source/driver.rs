@@ -95,7 +95,7 @@ impl SourceDriver for SourceDataPath {
         match command {
             SourceCommand::Close { .. } => {
                 self.closing = Some((op, command));
-                self.write_back();
+                self.rescue_mounts();
             }
             SourceCommand::Admit { .. } if self.offline_scan.is_some() && self.listen().is_ok() => {
                 self.admissions.push((op, command));

@@ -30,6 +30,25 @@ fn the_system_mounts_of_a_chroot_are_shown_and_keep_the_pair_in_sync() {
 }
 
 #[test]
+fn the_files_of_a_tmpfs_at_a_replicated_place_outlive_a_stop() {
+    need::root();
+    let mut pair = Pair::running(BarrierAcknowledgement::Received, WriteMode::Back);
+    assert!(succeeds(0, &pair.source.dir, "mkdir fast; mount -t tmpfs t fast; echo 1 >fast/f"));
+    pair.source.ask_ok(VolumeRequest::Close { clean: true });
+    let place = pair.source.wait(|event| match event {
+        VolumeEvent::Warning(text) => {
+            text.split(' ').find(|it| it.starts_with("/run/havre")).map(str::to_owned)
+        }
+        _ => None,
+    });
+    assert!(succeeds(
+        0,
+        Path::new(&place),
+        &format!("test -s f; cd /; umount {place}; rmdir {place}")
+    ));
+}
+
+#[test]
 fn a_hidden_mount_on_a_file_counts_as_a_mount_point_before_it_is_shown() {
     need::root();
     let directory = tempdir().expect("tempdir");
