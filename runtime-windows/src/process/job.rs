@@ -24,8 +24,9 @@ use windows_sys::Win32::{
     Storage::FileSystem::SYNCHRONIZE,
     System::{
         JobObjects::{
-            AssignProcessToJobObject, CreateJobObjectW, JOBOBJECT_BASIC_PROCESS_ID_LIST,
-            JobObjectBasicProcessIdList, QueryInformationJobObject, TerminateJobObject,
+            AssignProcessToJobObject, CreateJobObjectW, IsProcessInJob,
+            JOBOBJECT_BASIC_PROCESS_ID_LIST, JobObjectBasicProcessIdList,
+            QueryInformationJobObject, TerminateJobObject,
         },
         Threading::{CREATE_NO_WINDOW, CREATE_SUSPENDED, GetCurrentProcess, PROCESS_DUP_HANDLE},
     },
@@ -134,6 +135,14 @@ impl Job {
         Ok(words[header..].iter().take(count).flat_map(|pid| u32::try_from(*pid)).collect())
     }
 
+    fn may_contain(&self, process: &ProcessHandle) -> bool {
+        let (process, mut is_inside) = (process.as_handle().as_raw_handle(), 0);
+        // SAFETY: both handles are open.
+        let asked =
+            check(unsafe { IsProcessInJob(process, self.0.as_raw_handle(), &mut is_inside) });
+        asked.is_err() || is_inside != 0
+    }
+
     /// Kills the job's processes, without waiting for them to exit.
     pub(crate) fn terminate(&self) -> io::Result<()> {
         // SAFETY: the handle is open.
@@ -144,9 +153,11 @@ impl Job {
     /// the number of processes.
     pub(crate) fn kill(&self) -> io::Result<u32> {
         let listed = self.processes();
-        let all: Vec<_> =
-            listed.iter().flatten().flat_map(|pid| ProcessHandle::open(*pid)).collect();
         self.terminate()?;
+        // Open the processes only now, because Wine 8 crashes if a process is killed during its
+        // start while a handle to it is open. Another process may have got its number meanwhile.
+        let left = listed.iter().flatten().flat_map(|pid| ProcessHandle::open(*pid));
+        let all = Vec::from_iter(left.filter(|process| self.may_contain(process)));
         let begun = Instant::now();
         let rest = || Some(DEATH_LIMIT.saturating_sub(begun.elapsed()));
         if let Some(process) = all.iter().find(|process| !ends_within(process, rest())) {
