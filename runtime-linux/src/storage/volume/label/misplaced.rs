@@ -6,6 +6,7 @@
 use std::{
     collections::VecDeque,
     io,
+    os::unix::fs::MetadataExt as _,
     path::Path,
     sync::Arc,
     time::{Duration, Instant, UNIX_EPOCH},
@@ -21,7 +22,7 @@ use havre_replication::{
 };
 use rustix::fs::{AtFlags, OFlags, StatxFlags};
 
-use super::{CopyLabels, id_of};
+use super::{CopyLabels, EDITION_PERIOD, id_of};
 use crate::storage::volume::fs::{descriptor, open_own_file};
 
 /// The search delays the start of a node whose directory really was replaced.
@@ -35,10 +36,9 @@ impl CopyLabels {
         while let Some(place) = due.pop_front().filter(|_| Instant::now() < end) {
             let Ok(parent) = places.open(&place, OpenFor::Entries) else { continue };
             let folders = parent.entries()?.into_iter().filter(|it| it.1 == InodeKind::Directory);
-            for (name, _) in folders {
-                // Under another name, the label may lie among the application's files.
-                let folder = (name == HOUSEKEEPING).then(|| parent.open(&name, OpenFor::Entries));
-                match folder.and_then(|it| self.labelled_at(dir, &*it.ok()?)) {
+            for (name, _) in folders.take_while(|_| Instant::now() < end) {
+                let folder = parent.open(&name, OpenFor::Entries);
+                match folder.ok().and_then(|it| self.used_until(dir, &name, &*it)) {
                     Some(time) if has_entry_from_before(&**root, time)? => {
                         housekeeping::move_back(&**root, &*parent, &name)?;
                         return housekeeping::recover(&**root).map(|()| true);
@@ -52,12 +52,17 @@ impl CopyLabels {
         Ok(false)
     }
 
-    /// If `folder` is the housekeeping folder of `dir`, returns when its label was last written.
-    fn labelled_at(&self, dir: &Path, folder: &dyn FileHandle) -> Option<Duration> {
+    /// If `folder` is the housekeeping folder of `dir`, returns until when the copy was in use.
+    fn used_until(&self, dir: &Path, name: &[u8], folder: &dyn FileHandle) -> Option<Duration> {
         folder.status(LABEL).ok().filter(|it| it.kind == InodeKind::File)?;
         let label = open_own_file(folder, LABEL, OFlags::RDONLY).ok()?;
         let about = label.metadata().ok().filter(|_| self.notes.is_original(dir, id_of(&label)))?;
-        about.modified().ok()?.duration_since(UNIX_EPOCH).ok()
+        // A label that was moved by itself may lie among the application's files.
+        let is_untouched =
+            (about.ctime(), about.ctime_nsec()) == (about.mtime(), about.mtime_nsec());
+        let written = about.modified().ok().filter(|_| is_untouched || name == HOUSEKEEPING)?;
+        let unlabelled = self.known().map_or(Duration::ZERO, |_| 2 * EDITION_PERIOD);
+        Some(written.duration_since(UNIX_EPOCH).ok()? + unlabelled)
     }
 }
 

@@ -104,7 +104,8 @@ fn a_stopped_directory_is_still_known_if_it_has_lost_only_the_folder() {
     for (change, is_known) in [
         ("rm .havre/label", true),
         ("rm -r .havre", true),
-        ("mv .havre d", true),
+        ("mv .havre d/old", true),
+        ("mkdir d/e; mv .havre/label d/e", false),
         ("chown -R 1234 .; mkdir -p new/er; mv .havre new/er", true),
         ("cp -a .havre d; rm -r .havre", false),
         ("mkdir old; mv .havre d top old", false),
@@ -127,6 +128,18 @@ fn a_stopped_directory_is_still_known_if_it_has_lost_only_the_folder() {
             assert!(pair.source.path(".havre/label").exists());
         }
     }
+}
+
+#[test]
+fn a_moved_folder_is_found_after_a_crash_although_all_files_are_newer_than_its_label() {
+    let mut pair = stopped();
+    pair.serve();
+    assert!(succeeds(0, &pair.source.dir, "sleep 0.1; mkdir d"));
+    pair.source.running.take().expect("it runs").0.die();
+    fuse::unmount(&pair.source.dir).expect("unmount");
+    assert!(succeeds(0, &pair.source.dir, "mv .havre d"));
+    pair.source.boot();
+    assert!(pair.source.path(".havre/diverged/g/kept").exists());
 }
 
 #[test]
