@@ -101,13 +101,6 @@ pub(super) fn remove_misplaced(directory: &Path) {
         inside.starts_with(OsStr::from_bytes(HOUSEKEEPING))
             || is_in_memory(mount) && !holds_no_data(mount, inside)
     };
-    let remove = |point: &Path| -> io::Result<()> {
-        let mount = open(point)?;
-        let place = magic_path(mount.as_fd(), ITSELF);
-        // Unmounting must not propagate to the mounts from which these were bound.
-        mount_change(&place, MountPropagationFlags::PRIVATE | MountPropagationFlags::REC)?;
-        Ok(unmount(&place, UnmountFlags::DETACH)?)
-    };
     for (_, MountEntry { point, .. }) in
         mounts_inside(directory).iter().rev().filter(|it| is_misplaced(it))
     {
@@ -189,6 +182,14 @@ pub(super) fn rescue(point: &Path) -> io::Result<Option<PathBuf>> {
         attach(tree, &place)?;
     }
     Ok(Some(place))
+}
+
+pub(super) fn remove(point: &Path) -> io::Result<()> {
+    let mount = open(point)?;
+    let place = magic_path(mount.as_fd(), ITSELF);
+    // Unmounting must not propagate to the mounts from which these were bound.
+    mount_change(&place, MountPropagationFlags::PRIVATE | MountPropagationFlags::REC)?;
+    Ok(unmount(&place, UnmountFlags::DETACH)?)
 }
 
 fn clone(point: &Path) -> io::Result<OwnedFd> {

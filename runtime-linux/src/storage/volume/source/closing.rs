@@ -47,8 +47,13 @@ impl SourceDataPath {
             return self.write_back();
         }
         self.syncer.run(move |results| {
-            let texts = points.iter().filter_map(|point| {
-                let fate = match system_mounts::rescue(point) {
+            let texts = points.iter().enumerate().rev().filter_map(|(index, point)| {
+                let rescued = system_mounts::rescue(point);
+                let hides_another = points[..index].iter().any(|it| it.starts_with(point));
+                if hides_another && let Err(error) = system_mounts::remove(point) {
+                    tracing::warn!(%error, "cannot reach a tmpfs that another one hides");
+                }
+                let fate = match rescued {
                     Ok(place) => format!("stay in {} until you unmount it", place?.display()),
                     Err(error) => format!("cannot be kept: {error}"),
                 };

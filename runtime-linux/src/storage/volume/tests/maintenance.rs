@@ -33,19 +33,22 @@ fn the_system_mounts_of_a_chroot_are_shown_and_keep_the_pair_in_sync() {
 fn the_files_of_a_tmpfs_at_a_replicated_place_outlive_a_stop() {
     need::root();
     let mut pair = Pair::running(BarrierAcknowledgement::Received, WriteMode::Back);
-    assert!(succeeds(0, &pair.source.dir, "mkdir fast; mount -t tmpfs t fast; echo 1 >fast/f"));
+    let mounts = "mkdir m; for it in lower upper; do mount -t tmpfs t m; echo 1 >m/$it; done";
+    assert!(succeeds(0, &pair.source.dir, mounts));
     pair.source.ask_ok(VolumeRequest::Close { clean: true });
-    let place = pair.source.wait(|event| match event {
-        VolumeEvent::Warning(text) => {
-            text.split(' ').find(|it| it.starts_with("/run/havre")).map(str::to_owned)
-        }
-        _ => None,
-    });
-    assert!(succeeds(
-        0,
-        Path::new(&place),
-        &format!("test -s f; cd /; umount {place}; rmdir {place}")
-    ));
+    for name in ["upper", "lower"] {
+        let place = pair.source.wait(|event| match event {
+            VolumeEvent::Warning(text) => {
+                text.split(' ').find(|it| it.starts_with("/run/havre")).map(str::to_owned)
+            }
+            _ => None,
+        });
+        assert!(succeeds(
+            0,
+            Path::new(&place),
+            &format!("test -s {name}; cd /; umount {place}; rmdir {place}")
+        ));
+    }
 }
 
 #[test]
