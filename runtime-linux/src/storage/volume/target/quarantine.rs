@@ -96,7 +96,7 @@ impl TargetQuarantine {
         })
     }
 
-    /// Adds the directories with offline edits to the duty. This data path obeys the wider duty even
+    /// Adds the directories with offline edits to the duty. This data path obeys that duty even
     /// if saving it fails.
     pub(super) fn keep_edits(
         &mut self,
