@@ -199,12 +199,13 @@ impl ServedFiles {
     /// Frees the space of an unlinked file that is no longer used. Does not wait for the descriptor
     /// store to close the file.
     pub(super) fn free(&mut self, file: SharedDescriptor) {
-        let about = rustix::fs::fstat(&*file);
-        let frees = |about: rustix::fs::Stat| {
-            let bytes = u64::try_from(about.st_blocks).unwrap_or(0) * 512;
-            about.st_nlink == 0 && bytes >= FREED_BYTES_MIN
-        };
-        if about.is_ok_and(frees) {
+        let about = rustix::fs::fstat(&*file).ok().filter(|about| about.st_nlink == 0);
+        let bytes = about.map_or(0, |about| u64::try_from(about.st_blocks).unwrap_or(0) * 512);
+        // On a nearly full disk, the application's next write may need this space.
+        if bytes > 0 && self.room.is_scarce(&*file, 1) && rustix::fs::ftruncate(&*file, 0).is_ok() {
+            return;
+        }
+        if bytes >= FREED_BYTES_MIN {
             self.notices.send(Notice::Free { file });
         }
     }

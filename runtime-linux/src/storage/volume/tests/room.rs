@@ -269,3 +269,21 @@ fn programs_that_run_on_the_target_are_deleted_and_replaced() {
         program.wait().expect("it ends with its input");
     }
 }
+
+#[test]
+fn the_space_of_a_deleted_file_serves_the_next_file_on_a_full_source() {
+    super::descriptor_store::with_store(|socket| {
+        let (disk, mut pair) = (SmallDisk::new(16 << 20), Pair::new(Durable, WriteMode::Back));
+        let listen = pair.source.settings.listen;
+        pair.source = TestVolume::new(disk.mount.clone(), Durable, WriteMode::Back, listen);
+        pair.source.settings.descriptor_store = Some(socket);
+        pair.source.boot();
+        pair.serve();
+        drop(fill(&disk, 900_000));
+        let (path, content) = (pair.source.path("recording"), pattern(600_000, 1));
+        let record = |_| fs::write(&path, &content).and_then(|()| fs::remove_file(&path));
+        let recorded = (0..10).try_for_each(record);
+        pair.source.ask_ok(havre_core::effect::VolumeRequest::Close { clean: true });
+        recorded.expect("each file fits");
+    });
+}
