@@ -6,12 +6,15 @@ use std::{
     io,
     os::fd::{AsRawFd as _, OwnedFd},
     sync::{PoisonError, RwLock},
+    time::{Duration, Instant},
 };
 
 use rustix::io::Errno;
 
 /// Source: Linux, include/uapi/asm-generic/fcntl.h.
 const F_SETSIG: libc::c_int = 10;
+/// How long an open waits for the lease of another process.
+const FOREIGN_LEASE_MAX: Duration = Duration::from_secs(2);
 
 /// Locked for writing while this process holds a lease.
 static LEASE: RwLock<()> = RwLock::new(());
@@ -48,16 +51,20 @@ impl OtherUsers {
     }
 }
 
-/// Opens a file with `O_NONBLOCK`, and repeats the call if one of this process's leases made it
-/// fail.
+/// Opens a file with `O_NONBLOCK`, and repeats the call if a lease made it fail. The lease may also
+/// be that of a daemon in another container, which tests every new hard link on its file system.
 pub(crate) fn open_unleased(open: impl Fn() -> Result<OwnedFd, Errno>) -> Result<OwnedFd, Errno> {
-    match open() {
-        Err(Errno::AGAIN) => {
-            let _no_lease = LEASE.read().unwrap_or_else(PoisonError::into_inner);
-            open()
+    let mut result = open();
+    if matches!(result, Err(Errno::AGAIN)) {
+        let _no_own_lease = LEASE.read().unwrap_or_else(PoisonError::into_inner);
+        let end = Instant::now() + FOREIGN_LEASE_MAX;
+        result = open();
+        while matches!(result, Err(Errno::AGAIN)) && Instant::now() < end {
+            std::thread::sleep(Duration::from_millis(1));
+            result = open();
         }
-        result => result,
     }
+    result
 }
 
 #[cfg(test)]
@@ -70,6 +77,17 @@ mod tests {
     use rustix::fs::{Mode, OFlags};
 
     use super::*;
+
+    #[test]
+    fn an_open_waits_for_a_foreign_lease_but_not_for_ever() {
+        let refusals = std::cell::Cell::new(3);
+        let open = || match refusals.replace(refusals.get() - 1) {
+            0 => rustix::fs::open("/", OFlags::CLOEXEC, Mode::empty()),
+            _ => Err(Errno::AGAIN),
+        };
+        assert!(open_unleased(open).is_ok());
+        assert_eq!(open_unleased(|| Err(Errno::AGAIN)).err(), Some(Errno::AGAIN));
+    }
 
     #[test]
     fn an_open_never_fails_because_of_a_test() {
