@@ -162,10 +162,11 @@ impl FilterFarm {
                 });
                 let system = LinuxFilters::new(&state, self.choice, NodeAddresses::default());
                 let filters = Arc::new(PacketFilters::start(system, sink)?);
-                let known = Arc::clone(&filters);
+                let known = Arc::downgrade(&filters);
+                let is_friend = move |mac| known.upgrade().is_none_or(|it| it.is_friend(mac));
                 let settings = VipSettings { tcp_reset: true, ..VipSettings::default() };
-                let addresses = VirtualAddresses::start(settings)?
-                    .with_friends(SharedHolders::new(move |mac| known.is_friend(mac)));
+                let addresses =
+                    VirtualAddresses::start(settings)?.with_friends(SharedHolders::new(is_friend));
                 let serving = Arc::new(AtomicBool::new(true));
                 Ok(FilterNode { filters, addresses, events, state: state.clone(), serving })
             })
@@ -304,13 +305,10 @@ impl FilterFarm {
     }
 
     /// Restarts the code that manages a node's filters, as a restart of the daemon would. No filter
-    /// table is set afterwards.
+    /// table is set afterwards. The addresses are still renewed, because they would expire in 2 s.
     pub(crate) fn restart_filters(&mut self, number: u8) {
         let node = self.nodes[usize::from(number)].as_mut().expect("it runs");
         let machine = self.lab.machine(usize::from(number));
-        node.addresses = machine
-            .enter(|| VirtualAddresses::start(VipSettings::default()))
-            .expect("the machine is on");
         let system = LinuxFilters::new(&node.state, self.choice, NodeAddresses::default());
         node.filters = Arc::new(
             machine
