@@ -109,6 +109,7 @@ fn a_stopped_directory_is_still_known_if_it_has_lost_only_the_folder() {
         ("chown -R 1234 .; mkdir -p new/er; mv .havre new/er", true),
         ("cp -a .havre d; rm -r .havre", false),
         ("mkdir old; mv .havre d top old", false),
+        ("mv .havre top d", false),
         ("rm -r .havre top", false),
         ("rm -r .havre d/deep", false),
         ("rm -r .havre; echo 0 >d/deep", false),
