@@ -28,7 +28,10 @@ use std::{
     os::fd::{AsFd, BorrowedFd, OwnedFd},
 };
 
-use rustix::{fs::MemfdFlags, io::Errno};
+use rustix::{
+    fs::{MemfdFlags, Mode},
+    io::Errno,
+};
 
 use super::KernelCache;
 use crate::storage::volume::fs::magic_path;
@@ -37,6 +40,8 @@ const NAME: &str = "havre-nodes-2";
 const INHERITED_NAME: &str = "havre-nodes";
 const UNIT_BYTES: usize = 64;
 const FIXED_BYTES: usize = 32;
+/// The mode of a table that has missed a write. Setting a mode needs no memory.
+const INCOMPLETE: Mode = Mode::empty();
 const TAG_FREE: u8 = 0;
 const TAG_NODE: u8 = 1;
 const TAG_NAME: u8 = 2;
@@ -107,9 +112,14 @@ impl InodeTable {
         Ok(Self { memory, cache, end: 0, free: BTreeMap::new() })
     }
 
-    /// Reads the table that an earlier daemon left.
+    /// Reads the table that an earlier daemon left. Fails if the table is incomplete, because a
+    /// sync would then acknowledge data that have died with that daemon.
     pub(super) fn load(memory: OwnedFd) -> Result<(Self, TableRows), Errno> {
-        let len = usize::try_from(rustix::fs::fstat(&memory)?.st_size).map_err(|_| Errno::FBIG)?;
+        let about = rustix::fs::fstat(&memory)?;
+        if Mode::from_raw_mode(about.st_mode) == INCOMPLETE {
+            return Err(Errno::NOMEM);
+        }
+        let len = usize::try_from(about.st_size).map_err(|_| Errno::FBIG)?;
         let mut bytes = vec![0; len];
         let mut have = 0;
         while have < len {
@@ -262,8 +272,12 @@ impl InodeTable {
     }
 
     fn write(&self, bytes: &[u8], at: u64) -> Result<(), Errno> {
-        let written = rustix::io::pwrite(&self.memory, bytes, at)?;
-        if written == bytes.len() { Ok(()) } else { Err(Errno::NOSPC) }
+        let written = rustix::io::pwrite(&self.memory, bytes, at);
+        if written == Ok(bytes.len()) {
+            return Ok(());
+        }
+        rustix::fs::fchmod(&self.memory, INCOMPLETE)?;
+        written.and(Err(Errno::NOSPC))
     }
 
     fn position(slot: ArenaSlot) -> u64 {
@@ -281,6 +295,17 @@ mod tests {
     //! Tests of the node table's memory.
 
     use super::*;
+
+    #[test]
+    fn a_table_that_has_missed_a_write_is_not_loaded() -> Result<(), Errno> {
+        let memory = rustix::fs::memfd_create(NAME, MemfdFlags::ALLOW_SEALING)?;
+        let mut arena = InodeTable::load(memory)?.0;
+        arena.add_node(12, 0o100_000, 5)?;
+        rustix::fs::fcntl_add_seals(&arena.memory, rustix::fs::SealFlags::GROW)?;
+        assert!(arena.add_data(99, 0, b"refused by the disk").is_err());
+        assert_eq!(InodeTable::load(arena.memory).err(), Some(Errno::NOMEM));
+        Ok(())
+    }
 
     #[test]
     fn a_later_daemon_learns_which_cache_the_mount_has() -> Result<(), Errno> {
