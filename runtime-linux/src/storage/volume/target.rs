@@ -438,7 +438,12 @@ impl TargetDriver for TargetDataPath {
     fn command(&mut self, op: OpId, command: TargetCommand) {
         // A copy that another process has just changed must not take over. The command ends with a
         // sync, which waits for this report.
-        self.out_of_band_writers.catch_up();
+        match command {
+            TargetCommand::Close => self.out_of_band_writers.catch_up(),
+            TargetCommand::Settle | TargetCommand::Serve => {
+                self.out_of_band_writers.catch_up_for_takeover();
+            }
+        }
         self.input(TargetInput::Command { op, command });
     }
 

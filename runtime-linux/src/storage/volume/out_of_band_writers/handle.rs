@@ -31,6 +31,9 @@ use crate::{
 /// waits are limited because the thread may be blocked on a hung file system.
 const FIRST_MAX: Duration = Duration::from_secs(if cfg!(test) { 600 } else { 60 });
 const CATCH_UP_MAX: Duration = PROCESS_TIMEOUT.saturating_mul(2);
+/// The thread limits its own waits for other programs. So only the data disk or the path to it can
+/// delay a report for this long, and a takeover needs both.
+const TAKEOVER_MAX: Duration = Duration::from_mins(2);
 const END_MAX: Duration = Duration::from_millis(200);
 
 /// The pause between two verifications, while out-of-band writes can go undetected.
@@ -58,6 +61,8 @@ pub(in crate::storage::volume) struct ForeignWriters {
     unanswered: usize,
     /// When the wait for those answers ends.
     catch_up_until: Instant,
+    /// Whether the copy counts as changed if that wait ends without the answers.
+    needs_answers: bool,
     last_round: Arc<Mutex<FileTime>>,
     /// The number of replicated directories.
     roots: usize,
@@ -114,6 +119,7 @@ impl ForeignWriters {
             waiters,
             unanswered: 0,
             catch_up_until: Instant::now(),
+            needs_answers: false,
             last_round,
             roots: settings.rfs.directories.len(),
             uncompared: BTreeSet::new(),
@@ -141,17 +147,25 @@ impl ForeignWriters {
         // Before the first report, the copies are not in sync anyway.
         if self.first_until.is_none() && self.waiters.send(()).is_ok() {
             if self.unanswered == 0 {
-                self.catch_up_until = Instant::now() + CATCH_UP_MAX;
+                (self.catch_up_until, self.needs_answers) = (Instant::now() + CATCH_UP_MAX, false);
             }
             self.unanswered += 1;
             self.halt.nudge();
         }
     }
 
-    /// Returns how much longer to wait for that report, if at all. A hung thread must not keep the
-    /// application down, and the next data path searches for what the thread has missed.
+    /// Works like [`catch_up`](Self::catch_up), but the report cannot be left to the next data
+    /// path, whose resync would carry the writes to the good copy.
+    pub(in crate::storage::volume) fn catch_up_for_takeover(&mut self) {
+        self.catch_up();
+        (self.catch_up_until, self.needs_answers) = (Instant::now() + TAKEOVER_MAX, true);
+    }
+
+    /// Returns how much longer to wait for that report, if at all. A hung thread must not prevent
+    /// a stop, and the next data path searches for what the thread has missed.
     pub(in crate::storage::volume) fn catch_up_rest(&self) -> Option<Duration> {
-        self.catch_up_until.checked_duration_since(Instant::now()).filter(|_| self.unanswered > 0)
+        let rest = self.catch_up_until.saturating_duration_since(Instant::now());
+        (self.unanswered > 0 && (self.needs_answers || !rest.is_zero())).then_some(rest)
     }
 
     pub(in crate::storage::volume) fn note_resynchronised(&mut self) {
@@ -167,6 +181,13 @@ impl ForeignWriters {
                 Ok(report) => {
                     self.note(&report);
                     merge(&mut reports, report);
+                }
+                Err(TryRecvError::Empty) if self.catch_up_rest() == Some(Duration::ZERO) => {
+                    self.needs_answers = false;
+                    let reason = "the check for out-of-band writes has not ended, so this copy may \
+                        have been changed: check the data disk";
+                    let (items, reason) = (Vec::new(), reason.to_owned());
+                    reports.push(ForeignWriterReport::Written { items, reason });
                 }
                 Err(TryRecvError::Empty) => return reports,
                 Err(TryRecvError::Disconnected) => {
@@ -214,9 +235,8 @@ impl ForeignWriters {
     ///
     /// Returns the numbers of the directories whose out-of-band writes the peer may lack.
     pub(in crate::storage::volume) fn end(mut self, table: &mut DirtySet) -> BTreeSet<u8> {
-        while self.catch_up_rest().is_some() && self.record_next(self.catch_up_until, table).is_ok()
-        {
-        }
+        let until = self.catch_up_until.min(Instant::now() + CATCH_UP_MAX);
+        while self.catch_up_rest().is_some() && self.record_next(until, table).is_ok() {}
         if self.unanswered > 0 {
             self.uncompared.extend((0..=u8::MAX).take(self.roots));
         }
@@ -288,6 +308,11 @@ mod tests {
         assert!(handle.catch_up_rest().is_some());
         handle.catch_up_until -= CATCH_UP_MAX;
         handle.catch_up();
+        assert_eq!((handle.take_reports(), handle.catch_up_rest()), (vec![], None));
+        handle.catch_up_for_takeover();
+        handle.catch_up_until -= TAKEOVER_MAX;
+        assert!(handle.catch_up_rest().is_some(), "the sync must not precede the verdict");
+        assert!(matches!(handle.take_reports()[..], [Written { .. }]));
         assert_eq!(handle.catch_up_rest(), None);
         let mut table = node.settings.open_dirty_set().expect("a log");
         assert_eq!(handle.end(&mut table), [0].into());

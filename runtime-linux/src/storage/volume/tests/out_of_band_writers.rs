@@ -167,6 +167,26 @@ fn a_process_that_blocks_the_scan_neither_hides_a_write_nor_prevents_a_takeover(
 }
 
 #[test]
+fn a_takeover_waits_longer_for_a_slow_report_than_a_stop_does() {
+    need::root();
+    let (mut pair, mut shell) = (detecting_pair(), Shell::start("sh", &[]));
+    let pipe = pair.target.state.path().join("pipe");
+    shell.keep(&format!("cd {} && mkfifo {}", pair.target.dir.display(), pipe.display()));
+    begin(&mut pair);
+    // The report needs the writer's name, and reading that now lasts until the pipe is closed.
+    let writer = File::options().read(true).write(true).open(&pipe).expect("open");
+    rustix::mount::mount_bind(&pipe, format!("/proc/{}/comm", shell.child.id())).expect("mount");
+    shell.keep("echo stray >f");
+    let release = std::thread::spawn(move || {
+        std::thread::sleep(Duration::from_secs(12));
+        drop((shell, writer));
+    });
+    let outcome = pair.target.ask(VolumeRequest::Settle);
+    release.join().expect("no panic");
+    assert!(matches!(outcome, Outcome::Failed(_)), "{outcome:?}");
+}
+
+#[test]
 fn a_write_that_a_switchover_leaves_behind_is_quarantined() {
     need::root();
     let mut pair = just_written_on(|pair| &pair.source);
