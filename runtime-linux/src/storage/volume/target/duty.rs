@@ -118,7 +118,7 @@ pub(in crate::storage::volume) fn before_following(
     Ok(())
 }
 
-pub(super) fn save_widened(
+fn save_widened(
     settings: &VolumeSettings,
     duty: QuarantineDuty,
     earlier: Option<&QuarantineDuty>,

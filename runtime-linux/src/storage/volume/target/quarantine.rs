@@ -24,7 +24,7 @@ use havre_core::{
 };
 use havre_replication::files::{
     directories::ReplicatedDirectories,
-    quarantine::{FileQuarantine, RoomShortage, free_bytes},
+    quarantine::{FileQuarantine, ReplicatedFiles, RoomShortage, free_bytes},
     resync::ResyncTarget,
 };
 use havre_runtime::volume::{
@@ -37,7 +37,9 @@ use crate::{
     process::waker::Waker,
     storage::volume::{
         error::VolumeError,
-        quarantined::{directory_sizes, quarantined_folders, replicated_files},
+        quarantined::{
+            directory_sizes, forget_replicated_files, quarantined_folders, replicated_files,
+        },
         settings::VolumeSettings,
     },
 };
@@ -58,6 +60,10 @@ pub(super) struct TargetQuarantine {
     /// earlier resync attempt.
     pub(super) has_event: bool,
     consent_due: Instant,
+    /// Whether the stored consent, if there is one, belongs to an earlier duty or question.
+    is_consent_outdated: bool,
+    /// Whether the stored list of replicated files may name files that were edited since.
+    is_list_outdated: bool,
     /// It names the folder of a duty that arises later.
     generation: Generation,
     waker: Arc<Waker>,
@@ -91,6 +97,8 @@ impl TargetQuarantine {
             protocol: 0,
             awaits_sizes: false,
             consent_due: Instant::ZERO,
+            is_consent_outdated: false,
+            is_list_outdated: false,
             generation,
             waker: Arc::clone(waker),
         })
@@ -104,12 +112,17 @@ impl TargetQuarantine {
         places: &ReplicatedDirectories,
         roots: &BTreeSet<u8>,
     ) -> io::Result<()> {
+        if roots.is_empty() {
+            return Ok(());
+        }
+        let forgotten = forget_replicated_files(&settings.state_dir);
+        self.is_list_outdated = forgotten.is_err();
         let name = self.generation.to_string();
         let present = self.duty.clone().unwrap_or(QuarantineDuty { name, ..Default::default() });
-        let Some(wider) = duty::with_edits(settings, present, roots) else { return Ok(()) };
-        let earlier = self.duty.replace(wider.clone());
+        let Some(wider) = duty::with_edits(settings, present, roots) else { return forgotten };
+        (self.duty, self.is_consent_outdated) = (Some(wider), true);
         self.measurer.get_or_insert_with(|| measure(places, &self.waker));
-        duty::save_widened(settings, wider, earlier.as_ref())
+        self.save().and(forgotten)
     }
 
     /// Returns whether the target must wait before it connects to the source.
@@ -141,18 +154,33 @@ impl TargetQuarantine {
         self.question_text().or_else(early)
     }
 
-    fn save(&self) -> io::Result<()> {
+    fn withdraw_outdated_consent(&mut self) -> io::Result<()> {
+        if self.is_consent_outdated {
+            self.records.withdraw_consent()?;
+            self.is_consent_outdated = false;
+        }
+        Ok(())
+    }
+
+    fn consent(&mut self) -> Option<QuarantineConsent> {
+        self.withdraw_outdated_consent().ok().and_then(|()| self.records.consent())
+    }
+
+    fn save(&mut self) -> io::Result<()> {
+        self.withdraw_outdated_consent()?;
         self.duty.as_ref().map_or(Ok(()), |duty| self.records.save_duty(duty))
     }
 
     /// Applies the administrator's consent, which is valid for one question only.
     fn take_consent(&mut self) {
-        let Some((duty, consent)) = self.duty.as_mut().zip(self.records.consent()) else { return };
+        let Some((consent, duty)) = self.consent().zip(self.duty.as_mut()) else { return };
         (duty.is_cleared, duty.question) = (true, None);
         if consent == QuarantineConsent::Discard {
             duty.directories.clear();
         }
-        if let Err(error) = self.save().and_then(|()| self.records.withdraw_consent()) {
+        let saved = self.save();
+        self.is_consent_outdated = true;
+        if let Err(error) = saved.and_then(|()| self.withdraw_outdated_consent()) {
             tracing::warn!(%error, "the confirmation of the resync cannot be saved");
         }
     }
@@ -200,6 +228,7 @@ impl TargetDataPath {
     /// size of each of the source's directories, or is empty if the sizes are unknown.
     pub(super) fn compare_sizes(&mut self, incoming: &[CopySize]) {
         let quarantine = &mut self.quarantine;
+        let has_consent = quarantine.consent().is_some();
         let is_awaited = std::mem::take(&mut quarantine.awaits_sizes);
         let Some(duty) = quarantine.duty.as_mut().filter(|_| is_awaited) else { return };
         let directories = self.settings.rfs.directories.iter().zip(&quarantine.own_sizes);
@@ -216,7 +245,7 @@ impl TargetDataPath {
             }
         }
         // The administrator may have consented in advance.
-        if duty.question.is_none() || quarantine.records.consent().is_some() {
+        if duty.question.is_none() || has_consent {
             duty.is_cleared = true;
             duty.directories.retain(|dir, _| !empty.contains(&dir));
             quarantine.take_consent();
@@ -241,7 +270,10 @@ impl TargetDataPath {
             let all = self.settings.rfs.directories.iter().zip(0..=u8::MAX);
             let due = all.filter(|(config, _)| duty.directories.contains_key(&config.dir));
             let roots = BTreeSet::from_iter(due.map(|(_, root)| root));
-            let replicated = || replicated_files(&self.settings.state_dir);
+            let replicated = || match self.quarantine.is_list_outdated {
+                true => ReplicatedFiles::new(&[], None),
+                false => replicated_files(&self.settings.state_dir),
+            };
             (!roots.is_empty()).then(|| FileQuarantine::new(&duty.name, roots, replicated()))
         });
         let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();

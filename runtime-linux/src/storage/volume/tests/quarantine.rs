@@ -133,6 +133,21 @@ fn an_empty_copy_replaces_a_full_one_only_after_a_confirmation() {
     }
 }
 
+#[test]
+fn an_earlier_consent_does_not_cover_later_edits_even_if_it_cannot_be_withdrawn() {
+    need::root();
+    let mut pair = running_pair();
+    let consent = pair.source.state.path().join("quarantine-consent");
+    pair.restart_after(|pair| {
+        pair.swap_roles();
+        pair.confirm(QuarantineConsent::Discard);
+        rustix::mount::mount_bind(&consent, &consent).expect("a mount point cannot be removed");
+        write_synced(&pair.target.path("f"), b"edited");
+    });
+    crate::fuse::unmount(&consent).expect("unmount");
+    assert_eq!(quarantined(&pair.target, "f").as_deref(), Some(&b"edited"[..]));
+}
+
 /// A tmpfs of 48 MiB that is unmounted on drop.
 struct SmallDisk(TempDir);
 
