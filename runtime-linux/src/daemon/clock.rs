@@ -87,6 +87,12 @@ impl BootTimer {
     }
 }
 
+/// Returns when process 1 started, in hundredths of a second since the boot.
+pub(crate) fn init_start_ticks() -> Option<u64> {
+    let status = std::fs::read_to_string("/proc/1/stat").ok()?;
+    status.rsplit_once(')')?.1.split_whitespace().nth(19)?.parse().ok()
+}
+
 #[cfg(test)]
 mod tests {
     use std::time::Duration;

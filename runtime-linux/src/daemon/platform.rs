@@ -154,9 +154,7 @@ impl Platform for LinuxPlatform {
         let machine = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
         // A container can restart without its host rebooting, so also include the start time of PID
         // 1.
-        let first = std::fs::read_to_string("/proc/1/stat").unwrap_or_default();
-        let fields = first.rsplit_once(')').map(|(_, rest)| rest).unwrap_or_default();
-        let begun = fields.split_whitespace().nth(19).unwrap_or_default();
+        let begun = clock::init_start_ticks().map(|it| it.to_string()).unwrap_or_default();
         Some(format!("{} {begun}", machine.trim()))
     }
 }

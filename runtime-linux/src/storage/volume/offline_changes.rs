@@ -31,7 +31,7 @@ use rustix::{
 };
 
 use super::{fs::descriptor, settings::VolumeSettings};
-use crate::process::waker::Waker;
+use crate::{daemon::clock, process::waker::Waker};
 
 mod looking;
 #[cfg(test)]
@@ -101,9 +101,15 @@ impl KnownCopyState {
     }
 
     /// After an unclean stop, returns the time after which no write was the data path's own.
-    pub(super) fn surely_dead_at(&self) -> Option<FileTime> {
-        let seconds = self.until.seconds + DETECTION_SECONDS_MAX + SILENCE_SECONDS_MAX;
-        self.roots.is_empty().then_some(FileTime { seconds, ..self.until })
+    /// `absences` are times at which that data path was not running.
+    pub(super) fn surely_dead_at(
+        &self,
+        absences: impl IntoIterator<Item = FileTime>,
+    ) -> Option<FileTime> {
+        let alive = FileTime { seconds: self.until.seconds + DETECTION_SECONDS_MAX, ..self.until };
+        let silent = FileTime { seconds: alive.seconds + SILENCE_SECONDS_MAX, ..alive };
+        let later = absences.into_iter().filter(|it| *it > alive);
+        self.roots.is_empty().then(|| later.fold(silent, FileTime::min))
     }
 
     pub(super) const fn until(&self) -> FileTime {
@@ -140,6 +146,14 @@ impl KnownCopyState {
 pub(super) fn time(clock: ClockId) -> FileTime {
     let now = clock_gettime(clock);
     FileTime { seconds: now.tv_sec, nanoseconds: u32::try_from(now.tv_nsec).unwrap_or(0) }
+}
+
+/// Returns when this machine or container was started.
+pub(super) fn machine_start() -> Option<FileTime> {
+    let uptime = Duration::try_from(clock_gettime(ClockId::Boottime)).ok()?;
+    let boot = std::time::UNIX_EPOCH.elapsed().ok()?.checked_sub(uptime)?;
+    let start = boot + Duration::from_millis(clock::init_start_ticks()? * 10);
+    Some(FileTime { seconds: start.as_secs().cast_signed(), nanoseconds: start.subsec_nanos() })
 }
 
 /// Returns the inode numbers of the replicated directories.

@@ -189,3 +189,12 @@ fn an_edit_is_told_from_other_changes_wherever_it_lies() {
         }
     }
 }
+
+#[test]
+fn only_a_boot_after_the_last_sign_of_life_dates_a_crash() {
+    let boot = machine_start().expect("process 1 has a start time");
+    assert!(boot < KnownCopyState::present());
+    let at = |offset: i64| FileTime { seconds: boot.seconds + offset, ..boot };
+    let dead_at = |alive| KnownCopyState::of_killed(at(alive)).surely_dead_at([boot]);
+    assert_eq!([-60, -3, 3].map(dead_at), [-45, 0, 18].map(|it| Some(at(it))));
+}

@@ -33,7 +33,7 @@ use serde::{Deserialize, Serialize};
 use crate::storage::volume::{
     error::VolumeError,
     label::{CopyLabels, DirectoryFinding},
-    offline_changes::KnownCopyState,
+    offline_changes::{KnownCopyState, machine_start},
     quarantined::{forget_replicated_files, quarantined_folders},
     settings::VolumeSettings,
 };
@@ -43,6 +43,8 @@ use crate::storage::volume::{
 const SCOPE: &str = "replicated-scope";
 /// The name of the record that repeats the write-intent log's shutdown time if a source wrote it.
 const SERVED: &str = "served-until";
+/// The name of the record with two times: one identifies a crash, and the other follows it.
+const CRASHED: &str = "crashed-before";
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct DirectoryScope {
@@ -141,13 +143,34 @@ pub(in crate::storage::volume) fn after_serving(settings: &VolumeSettings, table
     }
 }
 
+/// Records that a crashed data path writes no more. Call this before its mounts are removed, which
+/// have kept other processes from editing the files.
+pub(in crate::storage::volume) fn after_crash(settings: &VolumeSettings, known: &KnownCopyState) {
+    let records = QuarantineRecords::at(&settings.state_dir);
+    if crashed_before(&records, known).is_none()
+        && let Some(time) =
+            known.surely_dead_at(machine_start().into_iter().chain([KnownCopyState::now()]))
+        && let Err(error) = records.write(CRASHED, &[known.until(), time])
+    {
+        tracing::warn!(%error, "cannot record the time of a crash");
+    }
+}
+
+fn crashed_before(records: &QuarantineRecords, known: &KnownCopyState) -> Option<FileTime> {
+    let [crash, time]: [FileTime; 2] = records.read(CRASHED).ok()??;
+    (crash == known.until()).then_some(time)
+}
+
 /// Returns the time after which offline edits must be kept, if this node may have been primary. An
 /// administrator expects such edits to last, but the other node may have become primary since.
 pub(super) fn edits_since(settings: &VolumeSettings, table: &DirtySet) -> Option<FileTime> {
     let known = KnownCopyState::decode(table.known()?)?;
-    let served = QuarantineRecords::at(&settings.state_dir).read::<Vec<u8>>(SERVED);
+    let records = QuarantineRecords::at(&settings.state_dir);
+    let served = records.read::<Vec<u8>>(SERVED);
     let may_have_served = !served.is_ok_and(|it| it.as_deref() != table.known());
-    known.surely_dead_at().or(may_have_served.then_some(known.until()))
+    known
+        .surely_dead_at(crashed_before(&records, &known))
+        .or(may_have_served.then_some(known.until()))
 }
 
 /// Adds the directories with the numbers `roots` to `duty`. Returns `None` if it has them all.

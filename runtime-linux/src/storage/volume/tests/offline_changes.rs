@@ -125,6 +125,27 @@ fn edits_after_a_crash_are_quarantined_even_if_the_duty_cannot_be_saved() {
 }
 
 #[test]
+fn edits_right_after_a_crash_are_quarantined_and_the_last_writes_before_it_are_not() {
+    need::root();
+    for is_edited in [true, false] {
+        let mut pair = stopped();
+        start_again(&mut pair);
+        pair.target.ask_ok(VolumeRequest::Close { clean: false });
+        fs::write(pair.source.path("conf/lib/f"), b"unacknowledged").expect("write");
+        pair.source.running.take().expect("the node runs").0.die();
+        pair.source.boot();
+        pair.source.crash();
+        if is_edited {
+            fs::write(pair.source.path("conf/lib/f"), b"edited").expect("write");
+        }
+        pair.swap_roles();
+        start_again(&mut pair);
+        let search = "grep -rqx -e edited -e unacknowledged .havre";
+        assert_eq!(own_files::succeeds(0, &pair.target.dir, search), is_edited);
+    }
+}
+
+#[test]
 fn changes_on_a_stopped_secondary_are_reverted() {
     need::root();
     let mut pair = stopped();

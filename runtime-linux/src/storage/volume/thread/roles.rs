@@ -102,6 +102,7 @@ impl VolumeThread {
             if mounting::is_held(&self.settings, &config.dir) {
                 continue;
             }
+            self.note_crash();
             // Remove any mount that a dead daemon left behind, so that requests waiting on it fail.
             mounting::close(&self.settings, &config.dir);
             readonly::uncover(&config.dir);
@@ -121,6 +122,12 @@ impl VolumeThread {
         // Sending fails only while the daemon is exiting.
         let _ = self.events.send(VolumeEvent::QuarantinedFiles(kept));
         Ok(foreign)
+    }
+
+    fn note_crash(&self) {
+        if let (DataPathRole::Idle, Some(known)) = (&self.roles.role, self.labels.known()) {
+            duty::after_crash(&self.settings, &known);
+        }
     }
 
     /// Returns the configured directories, except those where the descriptor store still keeps an
@@ -191,6 +198,7 @@ impl VolumeThread {
     pub(super) fn end_left_mounts(&self) {
         for config in &self.settings.rfs.directories {
             if mounting::is_ours(&self.settings, &config.dir) {
+                self.note_crash();
                 mounting::close(&self.settings, &config.dir);
             }
         }
