@@ -79,7 +79,6 @@ use havre_core::{
 use havre_replication::files::exclusions::ExcludedEntries;
 use rustix::{fs::Statx, io::Errno};
 
-pub(crate) use self::device::{pin_namespace, resolved};
 use self::{
     abi::{IN_HEADER_BYTES, ROOT, RequestHeader, WRITE_IN_BYTES},
     action::{FileAction, FileRange},
@@ -105,6 +104,10 @@ pub use self::{
     keeper::{DescriptorKeeper, NoKeeper},
     kept_back::CacheCollector,
     options::{KernelCache, MountOptions},
+};
+pub(crate) use self::{
+    device::{pin_namespace, resolved},
+    own_process::look_up,
 };
 use crate::storage::volume::unnamed;
 

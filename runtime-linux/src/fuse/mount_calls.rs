@@ -5,13 +5,13 @@
 //! `fuse_update_get_attr`), `fs/fuse/file.c` (`fuse_flush`).
 
 use std::{
-    ffi::CString,
+    ffi::{CStr, CString},
     os::fd::{AsRawFd as _, BorrowedFd, FromRawFd as _, OwnedFd},
 };
 
 use havre_core::replication::record::FileTime;
 use rustix::{
-    fs::{AtFlags, Mode, OFlags, SeekFrom, StatxFlags},
+    fs::{AtFlags, CWD, Mode, OFlags, ResolveFlags, SeekFrom, StatxFlags},
     io::Errno,
 };
 use serde::{Deserialize, Serialize};
@@ -41,6 +41,8 @@ pub(super) enum MountCall {
     Expire(CacheExpiry),
     /// Opens the root of the mount for the other calls. Fails with `ENODEV` if it is unmounted.
     OpenMount(CString),
+    /// Looks up a path, and keeps it open as standard output. Only the separate process can do so.
+    OpenPath(CString),
     /// Returns the files that may have unwritten data. The kernel sends no request for this.
     SelectWritten(Vec<CachedFile>),
     /// Writes back the files of a mount that has the write-back cache. Unlike opening and closing,
@@ -79,6 +81,13 @@ impl CallExecutor {
                 let mount = rustix::fs::open(&**directory, flags, Mode::empty())?;
                 let is_mounted = rustix::fs::fstatfs(&mount)?.f_type == libc::FUSE_SUPER_MAGIC;
                 self.mount = Some(is_mounted.then_some(mount).ok_or(Errno::NODEV)?);
+            }
+            MountCall::OpenPath(path) => {
+                let (found, output) = (open_path(path)?, device.ok_or(Errno::BADF)?);
+                // SAFETY: both descriptors are open, and the process prints nothing.
+                if unsafe { libc::dup2(found.as_raw_fd(), output.as_raw_fd()) } < 0 {
+                    return Err(Errno::BADF);
+                }
             }
             MountCall::SelectWritten(files) => {
                 return Ok(files
@@ -168,6 +177,11 @@ impl CallExecutor {
             other => Err(other.unwrap_or(Errno::IO)),
         }
     }
+}
+
+pub(super) fn open_path(path: &CStr) -> Result<OwnedFd, Errno> {
+    let flags = OFlags::PATH | OFlags::CLOEXEC;
+    rustix::fs::openat2(CWD, path, flags, Mode::empty(), ResolveFlags::NO_SYMLINKS)
 }
 
 fn for_all(

@@ -13,24 +13,33 @@
 //! FUSE connection, and standard error is its mount namespace.
 
 use std::{
+    ffi::CString,
     io::{self, BufReader, Write as _},
     os::{
         fd::{AsFd as _, BorrowedFd, OwnedFd},
         unix::{net::UnixStream, process::CommandExt as _},
     },
+    path::Path,
     process::{Child, Command, Stdio},
+    time::Duration,
 };
 
-use rustix::{io::Errno, process::Signal};
+use rustix::{
+    fs::{Mode, OFlags},
+    io::Errno,
+    process::Signal,
+};
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
     device::FuseDevice,
-    mount_calls::{CachedFile, CallExecutor, MountCall},
+    mount_calls::{CachedFile, CallExecutor, MountCall, open_path},
 };
 
 /// The environment variable that turns the program into this process.
 const VARIABLE: &str = "HAVRE_MOUNT_CALLS";
+/// A path may also lead through another program's hung file system.
+const LOOKUP_LIMIT: Duration = Duration::from_secs(30);
 
 /// Runs before `main`, so that every program that can mount also provides the process.
 #[used]
@@ -106,6 +115,24 @@ impl Drop for MountCaller<'_> {
     }
 }
 
+/// Opens a path that may lead through this daemon's own mount, with `O_PATH` and without following
+/// symbolic links.
+pub(crate) fn look_up(path: &Path) -> io::Result<OwnedFd> {
+    let path = CString::new(path.as_os_str().as_encoded_bytes())?;
+    let mut caller = MountCaller::start(None);
+    let MountCaller::Process(_, socket) = &caller else { return Ok(open_path(&path)?) };
+    socket.get_ref().set_read_timeout(Some(LOOKUP_LIMIT))?;
+    let reply = caller.call(&MountCall::OpenPath(path));
+    if reply == Err(Errno::PIPE) {
+        // The process may be unable to die until its lookup ends.
+        std::thread::Builder::new().spawn(move || drop(caller))?;
+        return Err(io::ErrorKind::TimedOut.into());
+    }
+    // Following this link sends no request.
+    let link = reply.map(|_| format!("/proc/{}/fd/1", caller.pid()))?;
+    Ok(rustix::fs::open(link, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?)
+}
+
 fn serve() -> io::Result<()> {
     rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
     rustix::thread::set_name(c"havre-mount")?;
@@ -137,6 +164,32 @@ mod tests {
     use havre_harness::need;
 
     use super::*;
+    use crate::{
+        fuse::{self, FuseSession, MountOptions, PassThrough},
+        storage::volume::testkit::until,
+    };
+
+    #[test]
+    fn no_thread_of_the_daemon_waits_in_a_lookup() {
+        need::root();
+        let directory = tempfile::tempdir().expect("tempdir");
+        let path = directory.path().join("inside");
+        fs::create_dir(&path).expect("mkdir");
+        let options = MountOptions::new(0, havre_core::config::module::WriteMode::Back);
+        let mut session = FuseSession::mount(directory.path(), options).expect("mount");
+        let (looking, mut askers) = (std::thread::spawn(move || look_up(&path)), Vec::new());
+        until("the lookup", || {
+            let threads = fs::read_dir("/proc/self/task").expect("this process").flatten();
+            let calls = threads.filter_map(|it| fs::read_to_string(it.path().join("syscall")).ok());
+            askers.extend(calls.filter(|it| it.starts_with(&format!("{} ", libc::SYS_openat2))));
+            session.turn(&mut PassThrough);
+            looking.is_finished()
+        });
+        let found = looking.join().expect("no panic").expect("it exists");
+        let name = fs::read_link(crate::storage::volume::fs::magic_path(found.as_fd(), b""));
+        fuse::unmount(directory.path()).expect("unmount");
+        assert_eq!((name.ok(), askers), (Some(directory.path().join("inside")), vec![]));
+    }
 
     #[test]
     fn the_process_holds_neither_the_descriptors_nor_the_mappings_of_the_daemon() {

@@ -123,8 +123,7 @@ pub(super) fn spread(
     halt: &CoveringHalt,
 ) -> io::Result<CoveringResult> {
     let place = FileSystemPlace::beneath(directory)?;
-    let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
-    let top = rustix::fs::open(directory, flags, Mode::empty())?;
+    let top = resolved(directory);
     let mut spread = CoveringResult::default();
     for (index, namespace) in namespaces().into_iter().enumerate() {
         let mut ways = place.open_ways(&namespace.mounts);
@@ -184,12 +183,16 @@ fn not_entered(
 
 /// Clones the mount over the directory, or the subtree `part` of that mount. The clone is not yet
 /// attached anywhere.
-fn copy(top: &OwnedFd, part: &Path) -> io::Result<OwnedFd> {
+fn copy(top: &Path, part: &Path) -> io::Result<OwnedFd> {
     let flags = OpenTreeFlags::OPEN_TREE_CLONE
         | OpenTreeFlags::OPEN_TREE_CLOEXEC
         | OpenTreeFlags::AT_SYMLINK_NOFOLLOW
         | OpenTreeFlags::AT_EMPTY_PATH;
-    Ok(open_tree(top, part, flags)?)
+    // The root of a mount is found without a request.
+    if part.as_os_str().is_empty() {
+        return Ok(open_tree(CWD, top, flags)?);
+    }
+    Ok(open_tree(fuse::look_up(&top.join(part))?, c"", flags)?)
 }
 
 /// Attaches each clone in the mount namespace of the calling thread. Returns the paths that could

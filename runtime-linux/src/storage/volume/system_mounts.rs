@@ -18,7 +18,7 @@ use havre_replication::{
     fs::{ITSELF, InodeKind, InodeStatus},
 };
 use rustix::{
-    fs::{CWD, Mode, OFlags, ResolveFlags, StatVfsMountFlags},
+    fs::StatVfsMountFlags,
     io::Errno,
     mount::{
         MountPropagationFlags, MoveMountFlags, OpenTreeFlags, UnmountFlags, mount_change,
@@ -185,7 +185,7 @@ pub(super) fn rescue(point: &Path) -> io::Result<Option<PathBuf>> {
 }
 
 pub(super) fn remove(point: &Path) -> io::Result<()> {
-    let mount = open(point)?;
+    let mount = fuse::look_up(point)?;
     let place = magic_path(mount.as_fd(), ITSELF);
     // Unmounting must not propagate to the mounts from which these were bound.
     mount_change(&place, MountPropagationFlags::PRIVATE | MountPropagationFlags::REC)?;
@@ -197,7 +197,7 @@ fn clone(point: &Path) -> io::Result<OwnedFd> {
         | OpenTreeFlags::OPEN_TREE_CLOEXEC
         | OpenTreeFlags::AT_EMPTY_PATH
         | OpenTreeFlags::AT_RECURSIVE;
-    let tree = open_tree(open(point)?, c"", flags)?;
+    let tree = open_tree(fuse::look_up(point)?, c"", flags)?;
     // Unmounting the clone must not propagate to the original.
     restrict(tree.as_fd(), StatVfsMountFlags::empty(), MountPropagationFlags::PRIVATE)?;
     Ok(tree)
@@ -205,7 +205,7 @@ fn clone(point: &Path) -> io::Result<OwnedFd> {
 
 fn attach(tree: OwnedFd, point: &Path) -> io::Result<()> {
     let flags = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH | MoveMountFlags::MOVE_MOUNT_T_EMPTY_PATH;
-    Ok(move_mount(tree, c"", open(point)?, c"", flags)?)
+    Ok(move_mount(tree, c"", fuse::look_up(point)?, c"", flags)?)
 }
 
 /// Makes a call that removes or renames an entry of a backing directory through descriptors.
@@ -225,9 +225,4 @@ pub(crate) fn despite_mounts(call: impl Fn() -> Result<(), Errno> + Sync) -> Res
         }),
         result => result,
     }
-}
-
-fn open(point: &Path) -> io::Result<OwnedFd> {
-    let flags = OFlags::PATH | OFlags::CLOEXEC;
-    Ok(rustix::fs::openat2(CWD, point, flags, Mode::empty(), ResolveFlags::NO_SYMLINKS)?)
 }
