@@ -62,6 +62,7 @@ mod cork;
 mod driver;
 mod flushing;
 mod intake;
+mod memory_mounts;
 mod meter;
 mod mounts;
 mod out_of_band_writers;
@@ -131,6 +132,7 @@ pub(super) struct SourceDataPath {
     /// has happened since they were last applied.
     settle_at: Option<Instant>,
     store_check: mounts::StoreCheck,
+    memory_mounts: memory_mounts::MemoryMounts,
     settings: VolumeSettings,
     /// The indices of the mounts that have disappeared.
     gone: Vec<usize>,
@@ -197,6 +199,7 @@ impl SourceDataPath {
                     cork: StreamCork::default(),
                     settle_at: Some(clock::now() + SETTLE_PERIOD),
                     store_check: mounts::StoreCheck::default(),
+                    memory_mounts: memory_mounts::MemoryMounts::default(),
                     settings: settings.clone(),
                     gone: Vec::new(),
                 }

@@ -4,10 +4,10 @@
 use std::{
     collections::BTreeSet,
     ffi::OsStr,
-    fs, io,
+    io,
     os::{
         fd::{AsFd as _, OwnedFd},
-        unix::{ffi::OsStrExt as _, fs::DirBuilderExt as _},
+        unix::ffi::OsStrExt as _,
     },
     path::{Path, PathBuf},
 };
@@ -30,7 +30,7 @@ use rustix::{
 use super::{
     fs::{magic_path, root_handle},
     restrict::restrict,
-    ways::{FileSystemPlace, MountEntry, MountNamespace, mounts, namespaces, resolved},
+    ways::{FileSystemPlace, MountEntry, MountNamespace, mounts, namespaces},
 };
 use crate::{fuse, process::namespace};
 
@@ -40,8 +40,6 @@ const KERNEL_KINDS: &str = "binfmt_misc bpf cgroup cgroup2 configfs debugfs devp
     tracefs";
 /// A file system in memory is accepted at or below a directory with one of these names.
 const VOLATILE_NAMES: [&str; 6] = ["dev", "proc", "run", "shm", "sys", "tmp"];
-/// Where any other file system in memory stays mounted after the primary's role has ended.
-const RESCUED: &str = "/run/havre/not-replicated";
 
 /// Returns whether the application can store nothing lasting in a mount. `inside` is its path
 /// within the replicated directory.
@@ -63,7 +61,8 @@ fn is_in_memory(mount: &MountEntry) -> bool {
 
 /// Returns the mounts inside `directory`, each with its path within that directory.
 fn mounts_inside(directory: &Path) -> Vec<(PathBuf, MountEntry)> {
-    let (top, table) = (resolved(directory), mounts(Path::new("/proc/self")).unwrap_or_default());
+    let (top, table) =
+        (fuse::resolved(directory), mounts(Path::new("/proc/self")).unwrap_or_default());
     let below = table.into_iter().filter(|mount| mount.point != top);
     below.filter_map(|it| Some((it.point.strip_prefix(&top).ok()?.to_owned(), it))).collect()
 }
@@ -139,7 +138,7 @@ impl HiddenMount {
         let hide = |(inside, mount): &(PathBuf, MountEntry)| {
             let tree = match hides_data(directory, inside, mount) {
                 true => Err(io::Error::other("it would hide replicated files")),
-                false => clone(&mount.point),
+                false => fuse::look_up(&mount.point).and_then(clone),
             };
             Self { tree, point: mount.point.clone() }
         };
@@ -160,28 +159,12 @@ pub(super) fn data_in_memory(
     directory: &Path,
     root: u8,
     places: &ReplicatedDirectories,
-) -> Vec<PathBuf> {
+) -> Vec<MountEntry> {
     let holds_data = |(inside, mount): &(PathBuf, MountEntry)| {
         let place = Location::new(root, inside.as_os_str().as_bytes());
         is_in_memory(mount) && !holds_no_data(mount, inside) && !places.excludes_as(&place, || true)
     };
-    mounts_inside(directory).into_iter().filter(holds_data).map(|it| it.1.point).collect()
-}
-
-/// Mounts the file system at `point` a second time, unless it is empty, and returns that place.
-/// Another thread must be serving Havre's mount.
-pub(super) fn rescue(point: &Path) -> io::Result<Option<PathBuf>> {
-    let tree = clone(point)?;
-    if fs::read_dir(magic_path(tree.as_fd(), ITSELF))?.next().is_none() {
-        return Ok(None);
-    }
-    let rustix::fs::Stat { st_dev: device, st_ino: inode, .. } = rustix::fs::fstat(&tree)?;
-    let place = Path::new(RESCUED).join(format!("{device}-{inode}"));
-    fs::DirBuilder::new().recursive(true).mode(0o700).create(&place)?;
-    if rustix::fs::stat(&place)?.st_dev != device {
-        attach(tree, &place)?;
-    }
-    Ok(Some(place))
+    mounts_inside(directory).into_iter().filter(holds_data).map(|it| it.1).collect()
 }
 
 pub(super) fn remove(point: &Path) -> io::Result<()> {
@@ -192,18 +175,18 @@ pub(super) fn remove(point: &Path) -> io::Result<()> {
     Ok(unmount(&place, UnmountFlags::DETACH)?)
 }
 
-fn clone(point: &Path) -> io::Result<OwnedFd> {
+pub(super) fn clone(mount: OwnedFd) -> io::Result<OwnedFd> {
     let flags = OpenTreeFlags::OPEN_TREE_CLONE
         | OpenTreeFlags::OPEN_TREE_CLOEXEC
         | OpenTreeFlags::AT_EMPTY_PATH
         | OpenTreeFlags::AT_RECURSIVE;
-    let tree = open_tree(fuse::look_up(point)?, c"", flags)?;
+    let tree = open_tree(mount, c"", flags)?;
     // Unmounting the clone must not propagate to the original.
     restrict(tree.as_fd(), StatVfsMountFlags::empty(), MountPropagationFlags::PRIVATE)?;
     Ok(tree)
 }
 
-fn attach(tree: OwnedFd, point: &Path) -> io::Result<()> {
+pub(super) fn attach(tree: OwnedFd, point: &Path) -> io::Result<()> {
     let flags = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH | MoveMountFlags::MOVE_MOUNT_T_EMPTY_PATH;
     Ok(move_mount(tree, c"", fuse::look_up(point)?, c"", flags)?)
 }

@@ -11,7 +11,7 @@ use havre_core::{
 use havre_replication::driver::{SourceDriver as _, SourceLink as _};
 
 use super::{SourceDataPath, SourceReport};
-use crate::{daemon::clock, fuse::FuseSession, storage::volume::system_mounts};
+use crate::{daemon::clock, fuse::FuseSession};
 
 const NAMED_FILES_MAX: usize = 20;
 /// How long to wait for the target to report its free space.
@@ -37,36 +37,6 @@ impl WriteBackStage {
 }
 
 impl SourceDataPath {
-    /// Begins the shutdown. This step is the first, because the mounts refuse lookups afterwards.
-    pub(super) fn rescue_mounts(&mut self) {
-        let all = self.directories.iter().zip(0..=u8::MAX);
-        let points =
-            all.flat_map(|(it, root)| system_mounts::data_in_memory(it, root, &self.files.places));
-        let points = Vec::from_iter(points);
-        if points.is_empty() {
-            return self.write_back();
-        }
-        self.syncer.run(move |results| {
-            let texts = points.iter().enumerate().rev().filter_map(|(index, point)| {
-                let rescued = system_mounts::rescue(point);
-                let hides_another = points[..index].iter().any(|it| it.starts_with(point));
-                if hides_another && let Err(error) = system_mounts::remove(point) {
-                    tracing::warn!(%error, "cannot reach a tmpfs that another one hides");
-                }
-                let fate = match rescued {
-                    Ok(place) => format!("stay in {} until you unmount it", place?.display()),
-                    Err(error) => format!("cannot be kept: {error}"),
-                };
-                Some(format!(
-                    "{} is in memory and was not replicated; its files {fate}",
-                    point.display()
-                ))
-            });
-            // The data path's loop may have exited.
-            let _ = results.send(SourceReport::MountsRescued(texts.collect()));
-        });
-    }
-
     /// Starts writing back the kernel's cached changes on a helper thread, while this thread
     /// continues to serve the resulting requests.
     pub(super) fn write_back(&mut self) {

@@ -59,6 +59,7 @@ impl SourceDataPath {
                 self.state.reports.events.push(VolumeEvent::Failed { error });
             }
         }
+        self.follow_memory_mounts();
     }
 
     fn is_read_only(&self, index: usize) -> bool {
@@ -68,7 +69,7 @@ impl SourceDataPath {
         ours.is_some_and(|ours| ours.read_only || !ours.is_writable_inside)
     }
 
-    fn is_unmounted(&self, index: usize) -> bool {
+    pub(super) fn is_unmounted(&self, index: usize) -> bool {
         let mounts = fuse::mounts_at(&self.directories[index]);
         mounts.is_ok_and(|mounts| mounts.iter().all(|mounted| !fuse::is_replicated(&mounted.kind)))
     }

@@ -52,6 +52,23 @@ fn the_files_of_a_tmpfs_at_a_replicated_place_outlive_a_stop() {
 }
 
 #[test]
+fn the_files_of_such_a_tmpfs_outlive_the_daemon_unless_their_owner_has_unmounted_it() {
+    need::root();
+    assert!(succeeds(0, Path::new("/"), "mkdir -p run/havre; mount -t tmpfs t run/havre"));
+    let is_kept = || succeeds(0, Path::new("/run/havre"), "test -s not-replicated/*/f");
+    let mut pair = Pair::running(BarrierAcknowledgement::Received, WriteMode::Back);
+    let mount = "mkdir -p m; mount -t tmpfs t m; echo 1 >m/f";
+    for (command, is_mounted) in [(mount, true), ("umount -l m", false), (mount, true)] {
+        assert!(succeeds(0, &pair.source.dir, command));
+        until(command, || is_kept() == is_mounted);
+    }
+    pair.source.running.take().expect("it runs").0.die();
+    pair.source.boot();
+    assert!(is_kept() && !pair.source.path("m/f").exists());
+    assert!(succeeds(0, Path::new("/"), "umount -l run/havre"));
+}
+
+#[test]
 fn a_hidden_mount_on_a_file_counts_as_a_mount_point_before_it_is_shown() {
     need::root();
     let directory = tempdir().expect("tempdir");
