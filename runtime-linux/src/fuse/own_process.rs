@@ -177,11 +177,15 @@ mod tests {
         fs::create_dir(&path).expect("mkdir");
         let options = MountOptions::new(0, havre_core::config::module::WriteMode::Back);
         let mut session = FuseSession::mount(directory.path(), options).expect("mount");
-        let (looking, mut askers) = (std::thread::spawn(move || look_up(&path)), Vec::new());
+        let ((sender, own), mut askers) = (std::sync::mpsc::channel(), Vec::new());
+        let looking = std::thread::spawn(move || {
+            sender.send(fs::canonicalize("/proc/thread-self/syscall")?).expect("the test waits");
+            look_up(&path)
+        });
+        let call = own.recv().expect("the kernel shows system calls");
         until("the lookup", || {
-            let threads = fs::read_dir("/proc/self/task").expect("this process").flatten();
-            let calls = threads.filter_map(|it| fs::read_to_string(it.path().join("syscall")).ok());
-            askers.extend(calls.filter(|it| it.starts_with(&format!("{} ", libc::SYS_openat2))));
+            let call = fs::read_to_string(&call).ok();
+            askers.extend(call.filter(|it| it.starts_with(&format!("{} ", libc::SYS_openat2))));
             session.turn(&mut PassThrough);
             looking.is_finished()
         });

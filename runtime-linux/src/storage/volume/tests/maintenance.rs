@@ -54,18 +54,19 @@ fn the_files_of_a_tmpfs_at_a_replicated_place_outlive_a_stop() {
 #[test]
 fn the_files_of_such_a_tmpfs_outlive_the_daemon_unless_their_owner_has_unmounted_it() {
     need::root();
-    assert!(succeeds(0, Path::new("/"), "mkdir -p run/havre; mount -t tmpfs t run/havre"));
-    let is_kept = || succeeds(0, Path::new("/run/havre"), "test -s not-replicated/*/f");
+    let name = format!("kept-{}", std::process::id());
+    let kept = format!("run/havre/not-replicated/*/{name}");
+    let is_kept = || succeeds(0, Path::new("/"), &format!("test -s {kept}"));
     let mut pair = Pair::running(BarrierAcknowledgement::Received, WriteMode::Back);
-    let mount = "mkdir -p m; mount -t tmpfs t m; echo 1 >m/f";
+    let mount = &*format!("mkdir -p m; mount -t tmpfs t m; echo 1 >m/{name}");
     for (command, is_mounted) in [(mount, true), ("umount -l m", false), (mount, true)] {
         assert!(succeeds(0, &pair.source.dir, command));
         until(command, || is_kept() == is_mounted);
     }
     pair.source.running.take().expect("it runs").0.die();
     pair.source.boot();
-    assert!(is_kept() && !pair.source.path("m/f").exists());
-    assert!(succeeds(0, Path::new("/"), "umount -l run/havre"));
+    assert!(is_kept() && !pair.source.path("m").join(&name).exists());
+    assert!(succeeds(0, Path::new("/"), &format!("m=$(dirname {kept}); umount $m; rmdir $m")));
 }
 
 #[test]

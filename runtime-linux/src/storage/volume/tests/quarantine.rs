@@ -137,7 +137,7 @@ fn an_empty_copy_replaces_a_full_one_only_after_a_confirmation() {
 fn an_earlier_consent_does_not_cover_later_edits_even_if_it_cannot_be_withdrawn() {
     need::root();
     let mut pair = running_pair();
-    let consent = pair.source.state.path().join("quarantine-consent");
+    let consent = pair.source.state.path().join("quarantine-consent.record");
     pair.restart_after(|pair| {
         pair.swap_roles();
         pair.confirm(QuarantineConsent::Discard);
