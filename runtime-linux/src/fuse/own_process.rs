@@ -120,7 +120,12 @@ impl Drop for MountCaller<'_> {
 pub(crate) fn look_up(path: &Path) -> io::Result<OwnedFd> {
     let path = CString::new(path.as_os_str().as_encoded_bytes())?;
     let mut caller = MountCaller::start(None);
-    let MountCaller::Process(_, socket) = &caller else { return Ok(open_path(&path)?) };
+    // The `/proc` of another PID namespace has other numbers.
+    let own = std::fs::read_link("/proc/self")?;
+    let is_listed = own == Path::new(&std::process::id().to_string());
+    let (MountCaller::Process(_, socket), true) = (&caller, is_listed) else {
+        return Ok(open_path(&path)?);
+    };
     socket.get_ref().set_read_timeout(Some(LOOKUP_LIMIT))?;
     let reply = caller.call(&MountCall::OpenPath(path));
     if reply == Err(Errno::PIPE) {
