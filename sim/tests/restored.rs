@@ -4,7 +4,10 @@
 use havre_core::{effect::VolumeRequest, status::WaitReason};
 use havre_sim::{
     fact::Fact,
+    fuzz,
     plan::{ClusterSetup, Policy},
+    run::{Engine, RunOptions},
+    scenario::Scenario,
 };
 
 use crate::cluster::{A, B, TestCluster, mirror};
@@ -60,4 +63,28 @@ fn a_restored_node_that_has_served_alone_causes_a_split_brain() {
     command(&mut w, "a", "start");
     assert!(w.status(A).wait.is_some(), "{}", w.story());
     assert_eq!(w.status(B).wait, Some(WaitReason::Diverged), "{}", w.story());
+}
+
+#[test]
+fn the_advice_for_an_emptied_node_says_whether_the_other_copy_is_outdated() {
+    for (alone, is_outdated) in [("0s", false), ("10s", true)] {
+        let source = format!(
+            "format = 1
+            name = 'emptied'
+            module.policy = 'none'
+            timeline = [
+              {{ at = '5s', power_cut = 'b' }},
+              {{ after = '{alone}', power_cut = 'a' }},
+              {{ after = '0s', disk = 'a', fault = 'empty' }},
+              {{ after = '0s', power_on = 'a' }},
+              {{ after = '0s', power_on = 'b' }},
+              {{ after = '10s', end = true }},
+            ]"
+        );
+        let plan = Scenario::parse("emptied", &source).expect("it is valid").plan;
+        let options = RunOptions { record: true, ..RunOptions::default() };
+        let told = format!("{:?}", fuzz::perform(Engine::Direct, &plan, 1, options).timeline);
+        assert!(told.contains("on the other node"));
+        assert_eq!(told.contains("the other node's copy is outdated"), is_outdated);
+    }
 }

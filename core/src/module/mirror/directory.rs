@@ -7,7 +7,7 @@
 use super::{Mirror, MirrorAction, MirrorMode, trouble::SLOW_RETRY_PERIOD};
 use crate::{
     effect::{AddressRequest, Effect, Outcome},
-    generation::{CopyState, Lineage},
+    generation::{CopyState, Lineage, Relation, compare},
     machine::Out,
     module::{decide::Decision, procedure, runner::ModuleKind},
     status::{State, WaitReason},
@@ -107,10 +107,17 @@ impl Mirror {
     /// peer's copy.
     pub(super) fn wait_with_wrong_data(&self, cause: &str) -> WaitReason {
         let is_unusable = |copy| matches!(copy, CopyState::Blank | CopyState::Inconsistent);
+        let recorded = &self.runner.record_writer.durable().lineage;
         let remedy = match self.summary() {
             Some(peer) if is_unusable(peer.lineage.copy) => {
                 "the other node has no complete copy either, so check both disks, then run `havre \
                  prim --force -m NAME` on the node whose data you want to keep"
+            }
+            Some(peer) if compare(recorded, &peer.lineage) == Relation::LocalNewer => {
+                "the other node's copy is outdated, so put this node's data back if you can. \
+                 Otherwise run `havre prim -m NAME` on the other node, which loses the writes \
+                 that it has missed. Only if this node has the correct data, run `havre prim \
+                 --force -m NAME` on this node"
             }
             _ => {
                 "it will be resynchronised once the other node is primary. If the other node is \
