@@ -247,6 +247,16 @@ mutants! {
     HeldNodeKeepsData,
     /// The witness refuses a node whose resync it has missed.
     WitnessIgnoresHistory,
+    /// A stop that Havre has decided is final, in spite of `maxloop_retry`.
+    NeverRetries,
+    /// A switchover outdates the former primary before anything is written.
+    RoleNotLent,
+    /// An idle secondary does not record that it has flushed everything.
+    IdleStaysNotFlushed,
+    /// The only current copy waits because the outdated node has other settings.
+    OutdatedSettingsBlock,
+    /// An idle primary outdates a lost secondary at once.
+    IdlePrimaryOutdates,
 }
 
 #[cfg(feature = "mutants")]

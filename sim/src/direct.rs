@@ -32,6 +32,7 @@ use crate::{
 mod abandonment;
 mod boot;
 mod checks;
+mod lone_fault;
 pub(crate) use checks::{HUNG_APPLICATION, checkers};
 mod client;
 mod clock;
@@ -161,8 +162,8 @@ impl<'p> DirectEngine<'p> {
         self.begin();
         while !self.ended && self.step() {
             self.check_verdict_timeliness();
-            self.try_verdict();
             abandonments.iter_mut().for_each(|it| it.try_if_due(&mut self));
+            self.try_verdict();
         }
         self.try_last_verdict();
         self.finish()

@@ -57,7 +57,12 @@ pub(crate) const KNOWN: [(Mutant, u64); 28] = [
 
 /// The bugs that random plans do not expose. They appear only if the module has checkers, or if a
 /// particular fault persists. Each bug is listed with a scenario that exposes it.
-const BY_SCENARIO: [(Mutant, &str); 32] = [
+const BY_SCENARIO: [(Mutant, &str); 37] = [
+    (Mutant::NeverRetries, "unattended/start-fails-on-both-nodes"),
+    (Mutant::RoleNotLent, "unattended/new-primary-dies-before-it-writes"),
+    (Mutant::IdleStaysNotFlushed, "unattended/power-cut-while-idle"),
+    (Mutant::OutdatedSettingsBlock, "unattended/outdated-node-has-other-settings"),
+    (Mutant::IdlePrimaryOutdates, "unattended/primary-dies-while-the-secondary-reboots"),
     (Mutant::LastManStops, "unattended/last-man-keeps-running"),
     (Mutant::ClientNetworkIgnored, "unattended/card-of-the-primary-hangs"),
     (Mutant::HeldNodeKeepsData, "unattended/held-node-passes-its-data-on"),
@@ -152,9 +157,16 @@ fn some_planted_bugs_are_found_by_their_scenarios() {
 #[test]
 #[ignore = "takes minutes in a release build"]
 fn random_plans_find_the_planted_bugs_that_only_leave_the_application_down() {
+    /// Some of these bugs need a long idle time without any other fault.
+    const SEEDS: u64 = 5_000;
     let recipe = PlanRecipe { subject: ClusterKind::Unattended, ..PlanRecipe::default() };
     let mut missed = Vec::new();
     for mutant in [
+        Mutant::NeverRetries,
+        Mutant::RoleNotLent,
+        Mutant::IdlePrimaryOutdates,
+        Mutant::OutdatedSettingsBlock,
+        Mutant::IdleStaysNotFlushed,
         Mutant::ClientNetworkIgnored,
         Mutant::WitnessIgnoresHistory,
         Mutant::HeldNodeKeepsData,

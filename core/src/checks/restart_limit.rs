@@ -211,6 +211,7 @@ impl RestartLimit {
     pub fn deadline(&self) -> Option<Instant> {
         match self.stage {
             _ if self.ended_by.is_some() => None,
+            _ if mutant::active(Mutant::NeverRetries) => None,
             RetryStage::Changing | RetryStage::HasRole => None,
             RetryStage::Stopped => self.retry_at.map(|at| at.max(self.stage_since)),
             RetryStage::Replaced => {

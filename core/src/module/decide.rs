@@ -152,6 +152,7 @@ pub fn decide(view: &RoleFacts<'_>) -> Decision {
 /// do not matter, because this node would also run without that peer.
 fn has_only_current_copy(view: &RoleFacts<'_>, summary: &MirrorSummary) -> bool {
     view.replicated
+        && !mutant::active(Mutant::OutdatedSettingsBlock)
         && !summary.serving
         && summary.lineage.current.is_some()
         && usable(view.lineage)

@@ -12,7 +12,9 @@ use havre_core::{
     status::{Phase, State},
 };
 
-use super::{DirectEngine, MODULE, event::MachineInput};
+use super::{
+    DirectEngine, MODULE, event::MachineInput, lone_fault::LoneFault, waits::UnavoidableWait,
+};
 use crate::{
     chance::{Chance, DrawPurpose},
     disk::DiskFaults,
@@ -33,6 +35,8 @@ pub(super) struct Abandonments {
     shown: [Option<(State, Phase)>; 2],
     has_formed: bool,
     count: u32,
+    lone_fault: Option<LoneFault>,
+    heir: Option<HostId>,
 }
 
 impl Abandonments {
@@ -48,7 +52,13 @@ impl Abandonments {
             && plan.expect.judged().contains(&Property::ComesBack)
             && !actions
                 .any(|it| matches!(it, PlanAction::Command { command: Stop | ForceStop, .. }));
-        applies.then_some(Self { shown: [None; 2], has_formed: false, count: 0 })
+        applies.then_some(Self {
+            shown: [None; 2],
+            has_formed: false,
+            count: 0,
+            lone_fault: None,
+            heir: None,
+        })
     }
 
     /// Call this between two events, and after the last.
@@ -57,6 +67,7 @@ impl Abandonments {
             HostId::DATA.map(|host| direct.machines[host.index()].node()?.node.shown(MODULE));
         let is_occasion = std::mem::replace(&mut self.shown, shown) != shown
             || direct.queue.peek().is_some_and(|(_, next)| direct.disturbs(next));
+        self.try_heir(direct, is_occasion);
         self.has_formed = self.has_formed || direct.holds(Condition::InSync);
         let chance = Chance::new(direct.seed, DrawPurpose::Fault, direct.events);
         let is_drawn = is_occasion && self.count < ABANDONMENTS_MAX && chance.below(0, RARITY) == 0;
@@ -67,9 +78,25 @@ impl Abandonments {
         self.count += 1;
         let victim = direct.plan.setup.daemons().get(chance.below(1, 5) as usize).copied();
         let victim = victim.filter(|_| !is_last);
-        if let Err(harm) = direct.copy_without_plan().comes_back(victim) {
+        if let Err(harm) = direct.copy_without_plan().comes_back(victim, None) {
             let death = victim.map(|it| format!("{it} dies and ")).unwrap_or_default();
             direct.violated(Property::ComesBack, format!("if {death}nothing is repaired, {harm}"));
+        }
+    }
+
+    /// After a [`LoneFault`], kills the heir's peer on every occasion.
+    fn try_heir(&mut self, direct: &mut DirectEngine<'_>, is_occasion: bool) {
+        let heir = self.lone_fault.and_then(|it| it.heir(direct));
+        let has_changed = std::mem::replace(&mut self.heir, heir) != heir;
+        if let Some(heir) = heir.filter(|_| is_occasion || has_changed)
+            && let Err(harm) = direct.copy_without_plan().comes_back(Some(heir.other()), Some(heir))
+        {
+            let text = format!("if {} dies before it has written alone, {harm}", heir.other());
+            direct.violated(Property::ComesBack, text);
+        }
+        self.lone_fault.take_if(|_| has_changed && heir.is_none());
+        if let Some((_, next)) = direct.queue.peek().filter(|(_, next)| direct.disturbs(next)) {
+            (self.lone_fault, self.heir) = (LoneFault::of(direct, next), None);
         }
     }
 }
@@ -95,8 +122,9 @@ impl DirectEngine<'_> {
         }
     }
 
-    fn comes_back(mut self, victim: Option<HostId>) -> anyhow::Result<()> {
+    fn comes_back(mut self, victim: Option<HostId>, heir: Option<HostId>) -> anyhow::Result<()> {
         victim.inspect(|host| _ = self.power_fails(*host));
+        heir.inspect(|host| _ = self.power_returns(*host));
         self.end_passing_faults();
         let (settled, limit) =
             (self.now + SETTLING + self.plan.setup.timeout * 2, self.now + OUTAGE_MAX);
@@ -110,8 +138,11 @@ impl DirectEngine<'_> {
                 return loss.map_or(Ok(()), |wrong| Err(wrong.into()));
             }
             let should_serve = |host: &HostId| {
+                let excuses = |wait| heir != Some(*host) || wait == UnavoidableWait::NoVote;
                 self.could_serve(*host)
-                    && (last_man == Some(*host) || self.unavoidable_wait(*host).is_none())
+                    && !self.awaits_settings(*host)
+                    && (last_man == Some(*host)
+                        || !self.unavoidable_wait(*host).is_some_and(excuses))
             };
             let Some(host) = HostId::DATA.into_iter().find(should_serve) else { return Ok(()) };
             anyhow::ensure!(

@@ -215,6 +215,14 @@ impl DirectEngine<'_> {
         self.verdict_of(&self.members()).protection == Protection::Protected
     }
 
+    /// Returns whether the verdict is "protected", and no fault is present, recent or latent.
+    pub(super) fn is_calmly_protected(&self) -> bool {
+        self.trials.is_some_and(|it| self.is_fair(it) && self.now >= it.disturbed + WITNESS_NOTICED)
+            && self.plan.setup.weather.loss_ppm == 0
+            && self.is_fully_up()
+            && self.is_called_protected()
+    }
+
     fn every_link(&self, test: impl Fn(u8, HostId, HostId) -> bool) -> bool {
         let hosts = self.plan.setup.everybody();
         let on = |net| hosts.iter().all(|from| hosts.iter().all(|to| test(net, *from, *to)));

@@ -6,7 +6,10 @@
 //!
 //! Source: docs/user/guarantees.md, "When Havre needs a person"
 
-use havre_core::generation::CopyState;
+use havre_core::{
+    effect::ModuleRecord,
+    generation::{CopyState, Relation, compare},
+};
 
 use super::{DirectEngine, machine::node_of};
 use crate::{
@@ -67,6 +70,17 @@ impl DirectEngine<'_> {
             && self.net.connects(LinkProtocol::Tcp, HostId::C, host)
             && self.has_prerequisites(host)
             && self.has_all_data(host)
+    }
+
+    /// Returns whether the nodes' settings differ, and this node does not have the only current
+    /// copy. The simulator cannot judge that wait, because it does not pass settings on.
+    pub(super) fn awaits_settings(&self, host: HostId) -> bool {
+        let [one, other] = HostId::DATA.map(|it| self.machines[it.index()].may_run_outsider_config);
+        let is_ahead = |(own, peer): (ModuleRecord, ModuleRecord)| {
+            own.lineage.copy == CopyState::Consistent
+                && compare(&own.lineage, &peer.lineage) == Relation::LocalNewer
+        };
+        one != other && !self.record(host).zip(self.record(host.other())).is_some_and(is_ahead)
     }
 
     /// Returns whether a node acknowledges writes without its dead peer, and so needs no vote to

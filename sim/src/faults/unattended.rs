@@ -48,6 +48,9 @@ enum SiteTrouble {
     Handicap,
     /// The clients' network fails for one node or for both, although the links stay up.
     ClientsAway,
+    /// The secondary returns with other settings than the primary's. This trouble comes last,
+    /// because only the end of the faults makes the settings equal again.
+    OtherSettings,
 }
 
 pub(super) fn plan(seed: u64) -> RunPlan {
@@ -80,7 +83,10 @@ pub(super) fn plan(seed: u64) -> RunPlan {
     kinds.retain(|kind| *kind != MirrorPlanFault::Command);
     let gap_us = draw.pick(&[2, 5, 20]) * 1_000_000;
     super::add_faults(&kinds, at - FIRST_FAULT_US, gap_us, &setup, &mut draw, &mut steps);
-    let over = super::last_at(&steps).max(at);
+    let mut over = super::last_at(&steps).max(at);
+    if draw.one_in(8) {
+        over = add(SiteTrouble::OtherSettings, over, &mut draw, &mut steps);
+    }
     super::finish(over, &setup, &mut steps);
     // The pause doubles, so it is never much longer than the faults have lasted.
     let pause = Duration::from_micros(over - FIRST_FAULT_US) * 2;
@@ -183,6 +189,7 @@ fn add(
         }
         SiteTrouble::BusySwitchover => busy_switchover(draw, after),
         SiteTrouble::IdleLoss => idle_loss(draw, after),
+        SiteTrouble::OtherSettings => other_settings(draw, after),
         SiteTrouble::Handicap => handicap(draw, after),
         SiteTrouble::ClientsAway => {
             let first = draw.pick(&HostId::DATA);
@@ -217,7 +224,7 @@ fn busy_switchover(draw: &mut DrawSequence, mut after: impl FnMut(Duration, Plan
 
 fn idle_loss(draw: &mut DrawSequence, mut after: impl FnMut(Duration, PlanAction)) {
     after(Duration::ZERO, PlanAction::Load(false));
-    after(draw.millis(0, 7_000), death(Selector::Secondary, draw));
+    after(draw.millis(0, 16_000), death(Selector::Secondary, draw));
     if draw.one_in(3) {
         after(draw.millis(0, 8_000), PlanAction::Write(Selector::Primary));
     }
@@ -225,6 +232,14 @@ fn idle_loss(draw: &mut DrawSequence, mut after: impl FnMut(Duration, PlanAction
         after(draw.millis(0, 8_000), death(super::any_member(draw), draw));
     }
     after(draw.millis(0, 15_000), PlanAction::Load(true));
+}
+
+fn other_settings(draw: &mut DrawSequence, mut after: impl FnMut(Duration, PlanAction)) {
+    let who = Selector::Secondary;
+    after(draw.millis(0, 10_000), death(who, draw));
+    after(Duration::ZERO, PlanAction::Configuration { who, other: true });
+    after(draw.millis(0, 30_000), death(super::any_member(draw), draw));
+    after(draw.millis(0, 30_000), PlanAction::Load(true));
 }
 
 fn handicap(draw: &mut DrawSequence, mut after: impl FnMut(Duration, PlanAction)) {

@@ -99,6 +99,7 @@ impl Mirror {
         claim.promote
             && !claim.forced
             && self.yields()
+            && !mutant::active(Mutant::RoleNotLent)
             && self.reach.witness
             && self.summary().is_some_and(|it| it.fitness.is_some())
     }

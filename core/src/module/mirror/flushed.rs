@@ -14,12 +14,15 @@ use crate::{
     generation::CopyState,
     machine::Out,
     module::{record::RecordChange, runner::ModuleKind},
+    mutant::{self, Mutant},
 };
 
 impl Mirror {
     pub(super) fn target_flushed(&mut self, out: &mut Out<MirrorAction>) {
         use FollowingProgress::{Adopting, Ready};
-        if matches!(self.mode, MirrorMode::Secondary { data: Adopting | Ready }) {
+        if matches!(self.mode, MirrorMode::Secondary { data: Adopting | Ready })
+            && !mutant::active(Mutant::IdleStaysNotFlushed)
+        {
             self.persist(vec![RecordChange::Settled], MirrorRecordPurpose::Flushed, out);
         }
     }

@@ -14,6 +14,7 @@ use crate::{
     effect::VolumeRequest,
     generation::Origin,
     machine::Out,
+    mutant::{self, Mutant},
     status::{Phase, State},
     time::Instant,
     wire::message::MirrorSummary,
@@ -36,6 +37,7 @@ impl Mirror {
             && self.settings.procedure_options.replicated
             && self.reach.witness
             && !self.summary().is_some_and(wants_resync)
+            && !mutant::active(Mutant::IdlePrimaryOutdates)
     }
 
     pub(super) fn stay_idle(&mut self, now: Instant, out: &mut Out<MirrorAction>) {

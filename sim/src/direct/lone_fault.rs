@@ -1,0 +1,57 @@
+//! Finds the node whose record cannot excuse a wait.
+//!
+//! The [table of waits](super::waits) trusts the record that a copy is outdated or not flushed, so
+//! it would excuse a node that has got this record needlessly. That is so if a single event has hit
+//! a protected pair, and nothing was written that the node could have missed.
+
+use std::time::Duration;
+
+use havre_core::effect::ModuleCommand;
+
+use super::{DirectEngine, event::SimulatedEvent, os::ApplicationState};
+use crate::{net::HostId, plan::PlanAction, time::SimTime};
+
+/// After this time without a write, a secondary has flushed everything and has recorded that.
+const IDLE_MIN: Duration = Duration::from_secs(8);
+/// A secondary that stays away for longer than a reboot may be given up.
+const REBOOT_MAX: Duration = Duration::from_mins(5);
+
+/// The only event since the pair was last protected.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum LoneFault {
+    Switchover { from: HostId },
+    IdlePowerCut { secondary: HostId, at: SimTime, next_tag: u64 },
+}
+
+impl LoneFault {
+    /// Call this just before `event` happens.
+    pub(super) fn of(direct: &DirectEngine<'_>, event: &SimulatedEvent) -> Option<Self> {
+        let SimulatedEvent::Step(index) = event else { return None };
+        let (primary, ledger, at) = (direct.primary()?, direct.oracle().ledger(), direct.now);
+        let is_idle = !direct.client.on && at.since(ledger.last_ack()?.0) >= IDLE_MIN;
+        let fault = match direct.plan.steps[*index].action {
+            PlanAction::Command { command: ModuleCommand::Swap, .. } => {
+                Self::Switchover { from: primary }
+            }
+            PlanAction::PowerCut { .. } if is_idle => {
+                Self::IdlePowerCut { secondary: primary.other(), at, next_tag: ledger.next_tag() }
+            }
+            _ => return None,
+        };
+        direct.is_calmly_protected().then_some(fault)
+    }
+
+    /// Returns the node that must take over if its peer dies now.
+    pub(super) fn heir(self, direct: &DirectEngine<'_>) -> Option<HostId> {
+        let machine = |host: HostId| &direct.machines[host.index()];
+        match self {
+            Self::Switchover { from } => {
+                (machine(from.other()).os.app == ApplicationState::Starting).then_some(from)
+            }
+            Self::IdlePowerCut { secondary, at, next_tag } => (!machine(secondary).powered
+                && direct.oracle().ledger().next_tag() == next_tag
+                && direct.now < at + REBOOT_MAX)
+                .then_some(secondary),
+        }
+    }
+}
