@@ -18,7 +18,7 @@ use havre_replication::{
     fs::{ITSELF, InodeKind, InodeStatus},
 };
 use rustix::{
-    fs::{StatVfsMountFlags, fstatvfs},
+    fs::StatVfsMountFlags,
     io::Errno,
     mount::{
         MountPropagationFlags, MoveMountFlags, OpenTreeFlags, UnmountFlags, mount_change,
@@ -84,23 +84,10 @@ pub(super) fn points_on(directory: &Path) -> BTreeSet<PathBuf> {
     points
 }
 
-/// If `mount` binds one part of the backing directory onto another, returns the path of the first
-/// part within that directory. `all` are the mounts inside the directory.
-fn bound_part(
-    directory: &Path,
-    mount: &MountEntry,
-    all: &[(PathBuf, MountEntry)],
-) -> Option<PathBuf> {
-    let place = FileSystemPlace::beneath(directory).ok().filter(|it| it.device == mount.device)?;
-    let is_alone = all.iter().all(|(_, it)| it.id != mount.parent && it.parent != mount.id);
-    mount.root.strip_prefix(place.path).ok().filter(|_| is_alone).map(Path::to_owned)
-}
-
 /// Returns a mount point inside `directory` that may hold data.
 pub(crate) fn storage_inside(directory: &Path) -> Option<PathBuf> {
-    let all = mounts_inside(directory);
-    let mut writable = all.iter().filter(|(inside, mount)| !holds_no_data(mount, inside));
-    writable.find(|it| bound_part(directory, &it.1, &all).is_none()).map(|it| it.1.point.clone())
+    let mut all = mounts_inside(directory).into_iter();
+    all.find(|(inside, mount)| !holds_no_data(mount, inside)).map(|(_, mount)| mount.point)
 }
 
 /// Unmounts what a rename has carried to a wrong place while Havre's mount was hiding it. Call this
@@ -109,15 +96,13 @@ pub(crate) fn storage_inside(directory: &Path) -> Option<PathBuf> {
 /// A tmpfs in a wrong place would prevent the next takeover. A mount in the quarantine would lose
 /// its files, which may be the host's `/dev`, when the administrator deletes the quarantine.
 pub(super) fn remove_misplaced(directory: &Path) {
-    let all = mounts_inside(directory);
     let is_misplaced = |(inside, mount): &(PathBuf, MountEntry)| {
         inside.starts_with(OsStr::from_bytes(HOUSEKEEPING))
-            || bound_part(directory, mount, &all).map_or_else(
-                || is_in_memory(mount) && !holds_no_data(mount, inside),
-                |part| part.starts_with(OsStr::from_bytes(HOUSEKEEPING)),
-            )
+            || is_in_memory(mount) && !holds_no_data(mount, inside)
     };
-    for (_, MountEntry { point, .. }) in all.iter().rev().filter(|it| is_misplaced(it)) {
+    for (_, MountEntry { point, .. }) in
+        mounts_inside(directory).iter().rev().filter(|it| is_misplaced(it))
+    {
         let place = point.display();
         match remove(point) {
             Ok(()) => tracing::warn!(%place, "a mount was removed, because its folder has moved"),
@@ -143,9 +128,6 @@ fn hides_data(directory: &Path, inside: &Path, mount: &MountEntry) -> bool {
 pub(super) struct HiddenMount {
     point: PathBuf,
     tree: io::Result<OwnedFd>,
-    /// The replicated path that the mount shows. It is bound anew, because writes through the clone
-    /// would bypass replication.
-    bound_from: Option<PathBuf>,
 }
 
 impl HiddenMount {
@@ -158,22 +140,14 @@ impl HiddenMount {
                 true => Err(io::Error::other("it would hide replicated files")),
                 false => fuse::look_up(&mount.point).and_then(clone),
             };
-            let part = bound_part(directory, mount, &all).filter(|_| !mount.read_only);
-            let bound_from = part.map(|part| fuse::resolved(directory).join(part));
-            Self { tree, point: mount.point.clone(), bound_from }
+            Self { tree, point: mount.point.clone() }
         };
         outermost.map(hide).collect()
     }
 
     /// Attaches the clone on Havre's mount, which another thread must be serving.
     pub(super) fn show(self) {
-        let rebind = |old: OwnedFd| {
-            let Some(path) = &self.bound_from else { return Ok(old) };
-            let new = clone(fuse::look_up(path)?)?;
-            restrict(new.as_fd(), fstatvfs(old)?.f_flag, MountPropagationFlags::empty())?;
-            Ok(new)
-        };
-        if let Err(error) = self.tree.and_then(rebind).and_then(|tree| attach(tree, &self.point)) {
+        if let Err(error) = self.tree.and_then(|tree| attach(tree, &self.point)) {
             tracing::warn!(place = %self.point.display(), %error, "this mount stays hidden");
         }
     }
@@ -190,10 +164,7 @@ pub(super) fn data_in_memory(
         let place = Location::new(root, inside.as_os_str().as_bytes());
         is_in_memory(mount) && !holds_no_data(mount, inside) && !places.excludes_as(&place, || true)
     };
-    let all = mounts_inside(directory);
-    let own =
-        all.iter().filter(|it| holds_data(it) && bound_part(directory, &it.1, &all).is_none());
-    own.map(|it| it.1.clone()).collect()
+    mounts_inside(directory).into_iter().filter(holds_data).map(|it| it.1).collect()
 }
 
 pub(super) fn remove(point: &Path) -> io::Result<()> {

@@ -186,18 +186,7 @@ impl FileSystemPlace {
     /// Returns the access paths that are writable, and not hidden by another mount.
     pub(super) fn open_ways(&self, mounts: &[MountEntry]) -> Vec<AccessPath> {
         let mut ways = self.ways(mounts);
-        let tops = Vec::from_iter(ways.iter().filter(|it| it.part.as_os_str().is_empty()).cloned());
-        let is_hidden = |way: &AccessPath| mounts.iter().any(|mount| mount.hides(way));
-        // A mount over the directory also hides the bind mounts inside that directory.
-        let is_beneath = |way: &AccessPath, top: &AccessPath| {
-            way.at != top.at
-                && way.at.starts_with(&top.at)
-                && mounts.iter().any(|it| it.id == way.mount && it.parent == top.mount)
-                && is_hidden(top)
-        };
-        ways.retain(|way| {
-            !way.read_only && !is_hidden(way) && !tops.iter().any(|top| is_beneath(way, top))
-        });
+        ways.retain(|way| !way.read_only && mounts.iter().all(|mount| !mount.hides(way)));
         ways
     }
 }

@@ -187,24 +187,6 @@ fn a_takeover_waits_longer_for_a_slow_report_than_a_stop_does() {
 }
 
 #[test]
-fn an_earlier_bind_mount_within_the_directory_is_replicated_and_keeps_its_flags() {
-    need::root();
-    let mut pair = detecting_pair();
-    let (source, target) = (pair.source.dir.clone(), pair.target.dir.clone());
-    let run = |dir: &Path, script| own_files::succeeds(0, dir, script);
-    let bind = "mkdir -p home jail/home; mount --bind -o noexec home jail/home";
-    assert!(run(&source, bind) && run(&target, bind));
-    begin(&mut pair);
-    let is_written = run(&source, "cd jail/home; echo true >f; chmod +x f; sync f; ! ./f");
-    let is_refused = !run(&target, "touch jail/home/stray");
-    pair.source.ask_ok(VolumeRequest::Close { clean: true });
-    pair.target.ask_ok(VolumeRequest::Settle);
-    pair.target.ask_ok(VolumeRequest::Close { clean: false });
-    let has_file = [&source, &target].map(|it| run(it, "umount jail/home; test -s home/f"));
-    assert_eq!((is_written, is_refused, has_file), (true, true, [true; 2]));
-}
-
-#[test]
 fn a_write_that_a_switchover_leaves_behind_is_quarantined() {
     need::root();
     let mut pair = just_written_on(|pair| &pair.source);
