@@ -422,9 +422,9 @@ pub enum VolumeRequest {
     Serve {
         /// The generation under which changes are made.
         generation: Generation,
-        /// Whether the generation has yet to be recorded. If so, nothing is acknowledged to the
-        /// application until the data path receives `Standalone`. [`VolumeEvent::BarrierHeld`]
-        /// reports when the application starts to wait.
+        /// Whether the peer may still take over. If so, nothing is acknowledged to the application
+        /// until the data path receives `Standalone` or the peer is in sync.
+        /// [`VolumeEvent::BarrierHeld`] reports when the application starts to wait.
         held: bool,
     },
     /// On a source: let the peer's data path connect, resynchronise the peer, and then ship changes
@@ -453,6 +453,7 @@ pub enum VolumeRequest {
         quarantine_as: Option<Generation>,
         /// Whether to compare everything, because the dirty regions do not cover all differences.
         full: bool,
+        overwrites: OverwriteRight,
     },
     /// From now on, do not report any of the application's writes or other changes as successful.
     Fence,
@@ -473,10 +474,23 @@ pub enum VolumeRequest {
     /// again.
     AcknowledgeReceipt,
     /// On a source that has lost its target: report [`VolumeEvent::BarrierHeld`] as soon as the
-    /// application writes or syncs, or at once if the target may lack a change.
-    ReportActivity,
+    /// application writes or syncs, or at once if the target may lack a change. Until
+    /// `Standalone`, also begin no resync. It would make the peer current again after the peer has
+    /// consented to being left out.
+    Dismiss,
     /// A step of the copy that precedes a move. It runs immediately, like `Fence`.
     Precopy(PrecopyRequest),
+}
+
+/// When a resync may change a target's copy. A copy that may take over must not be changed that
+/// way, because an unfinished resync leaves a mixture of old and new data.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum OverwriteRight {
+    /// The copy never takes over, as during a pre-copy.
+    Always,
+    UntilCaughtUp,
+    /// The target gets in sync only if nothing has to be compared.
+    Never,
 }
 
 /// One test of the storage. A disk is tested with a small write and a sync. The data path is tested
@@ -521,7 +535,7 @@ pub enum VolumeEvent {
     PeerLost { reason: String },
     /// A barrier of the application is blocked, because the generation is not recorded yet (see
     /// `held` in [`VolumeRequest::Serve`]). Only the first blocked request is reported. The event
-    /// also answers [`VolumeRequest::ReportActivity`].
+    /// also answers [`VolumeRequest::Dismiss`].
     BarrierHeld,
     /// The local disk or mount failed. The local copy is unreliable until it has been
     /// resynchronised.

@@ -257,6 +257,12 @@ mutants! {
     OutdatedSettingsBlock,
     /// An idle primary outdates a lost secondary at once.
     IdlePrimaryOutdates,
+    /// A switchover needs a resync, although the copies are equal.
+    NeverRejoins,
+    /// A copy counts as current after a resync, although the peer can still use its consent.
+    ResyncUndoesConsent,
+    /// A primary does not become the last man standing before its dead witness is replaced.
+    LayoutPartsLate,
 }
 
 #[cfg(feature = "mutants")]

@@ -235,8 +235,11 @@ fn a_disk_survives_a_daemon_restart_a_switchover_and_growth() {
         site.cluster.kill_daemon(0).and_then(|()| site.cluster.start(0)).expect("a restart");
     });
     assert_eq!(site.havre(site.primary(), "volume url"), url, "initiators can log in again");
+    let generation = |node| site.cluster.status(node, MODULE).expect("it replies").lineage.current;
+    let before = generation(0);
     site.havre(0, "swap");
     site.reaches(1, &[State::Prim]);
+    assert_eq!(generation(1), before, "no copy was outdated");
     assert_ne!(site.havre(1, "volume url"), url);
     ledger.check(&mut site.disk(1));
     let folder = site.cluster.lab().machine(0).seen_from_outside(&site.data).expect("it is on");

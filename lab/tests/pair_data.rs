@@ -13,7 +13,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use havre_core::status::State;
+use havre_core::{effect::ModuleCommand, status::State};
 use havre_lab::{
     demo::{spec, workload::Workload},
     ledger,
@@ -103,6 +103,24 @@ fn no_acknowledged_record_is_lost_when_the_daemon_of_the_primary_is_stopped() {
     nothing_is_lost(
         |pair, primary| pair.cluster.freeze_daemon(primary, true).expect("the daemon runs"),
         |pair, primary| pair.cluster.freeze_daemon(primary, false).expect("the daemon exists"),
+    );
+}
+
+/// On an overloaded machine, a single switchover may rightly fall back to a resync.
+#[test]
+fn switchovers_under_load_need_no_new_generation() {
+    nothing_is_lost(
+        |pair, primary| {
+            let generation = |node| pair.status(node).expect("it replies").lineage.current;
+            let kept = [primary, 1 - primary, primary].map(|from| {
+                let before = generation(from);
+                pair.command(from, ModuleCommand::Swap).expect("it is accepted");
+                pair.wait_for(1 - from, State::Prim, LIMIT).expect("the roles are exchanged");
+                generation(1 - from) == before
+            });
+            assert!(kept.contains(&true));
+        },
+        |_, _| {},
     );
 }
 

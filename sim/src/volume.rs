@@ -146,6 +146,12 @@ impl SimVolume {
             (VolumeInput::Call { id, .. }, _) => {
                 self.actions.push(VolumeAction::Answer { id, answer: CallAnswer::Refused });
             }
+            // A real target does not listen, so another target cannot connect to it.
+            (VolumeInput::Frame(VolumeFrame::ToSource(_)), DataPathRole::Target(target)) => {
+                let reason = "cannot connect".into();
+                target.host.arrived.push_back(VolumeInput::Disconnected { reason });
+                self.actions.push(VolumeAction::Disconnect);
+            }
             (input, DataPathRole::Target(target)) => target.host.arrived.push_back(input),
             (VolumeInput::Disconnected { .. }, DataPathRole::Idle) => {}
             (_, DataPathRole::Idle) => self.actions.push(VolumeAction::Disconnect),

@@ -57,7 +57,9 @@ pub(crate) const KNOWN: [(Mutant, u64); 28] = [
 
 /// The bugs that random plans do not expose. They appear only if the module has checkers, or if a
 /// particular fault persists. Each bug is listed with a scenario that exposes it.
-const BY_SCENARIO: [(Mutant, &str); 37] = [
+const BY_SCENARIO: [(Mutant, &str); 39] = [
+    (Mutant::NeverRejoins, "unattended/switchover-stays-in-sync"),
+    (Mutant::ResyncUndoesConsent, "regressions/resync-after-a-consent"),
     (Mutant::NeverRetries, "unattended/start-fails-on-both-nodes"),
     (Mutant::RoleNotLent, "unattended/new-primary-dies-before-it-writes"),
     (Mutant::IdleStaysNotFlushed, "unattended/power-cut-while-idle"),
@@ -83,7 +85,7 @@ const BY_SCENARIO: [(Mutant, &str); 37] = [
     (Mutant::HangNotNoticed, "sick/disk-of-primary-hangs"),
     (Mutant::OutdatesWithoutProof, "sick/disk-of-primary-fails"),
     (Mutant::WaitsForSickSecondary, "sick/replication-network-down"),
-    (Mutant::NoFailback, "sick/failed-start-goes-back"),
+    (Mutant::NoFailback, "sick/failed-start-resynchronises-the-peer"),
     (Mutant::GenerationBegunEarly, "sick/disk-fails-during-the-start"),
     (Mutant::BarrierBeforeGeneration, "sick/disk-fails-after-a-commit-during-the-start"),
     (Mutant::SourceDirtyRegionsForgotten, "sick/both-lose-power-after-a-young-snapshot"),
@@ -136,6 +138,7 @@ fn by_scenario(mutant: &Mutant) -> bool {
 #[test]
 fn some_planted_bugs_are_found_by_their_scenarios() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios");
+    let mut missed = Vec::new();
     for (mutant, name) in BY_SCENARIO {
         let path = folder.join(name).with_extension("toml");
         let source = std::fs::read_to_string(&path).expect("a scenario is readable");
@@ -146,12 +149,11 @@ fn some_planted_bugs_are_found_by_their_scenarios() {
         mutant::select(Some(mutant));
         let verdict = run_scenario(engine, &scenario, 1, scenario.runs);
         mutant::select(None);
-        assert!(
-            matches!(verdict, ScenarioResult::Violated { .. }),
-            "{} is not found by {name}: {verdict:?}",
-            mutant.name()
-        );
+        if !matches!(verdict, ScenarioResult::Violated { .. }) {
+            missed.push((mutant, name, verdict));
+        }
     }
+    assert!(missed.is_empty(), "not found: {missed:?}");
 }
 
 #[test]
@@ -164,6 +166,7 @@ fn random_plans_find_the_planted_bugs_that_only_leave_the_application_down() {
     for mutant in [
         Mutant::NeverRetries,
         Mutant::RoleNotLent,
+        Mutant::LayoutPartsLate,
         Mutant::IdlePrimaryOutdates,
         Mutant::OutdatedSettingsBlock,
         Mutant::IdleStaysNotFlushed,
@@ -171,6 +174,7 @@ fn random_plans_find_the_planted_bugs_that_only_leave_the_application_down() {
         Mutant::WitnessIgnoresHistory,
         Mutant::HeldNodeKeepsData,
         Mutant::LastManStops,
+        Mutant::NeverRejoins,
     ] {
         let stays_down =
             |bug, seed| run(recipe, bug, seed).violated().contains(&Property::ComesBack);

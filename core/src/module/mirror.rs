@@ -41,6 +41,7 @@ mod mode;
 mod parting;
 mod placement;
 mod primary;
+mod rejoining;
 mod resume;
 mod secondary;
 mod settings;
@@ -376,6 +377,7 @@ impl Mirror {
         self.compare_client_reach(now);
         self.obey_restraint(now, out);
         self.end_idleness_if_due(now);
+        self.start_application_if_due(now, out);
         self.pursue_failback(now, out);
         self.watch_storage(now, out);
         self.recheck_addresses_if_due(now, out);
@@ -421,6 +423,7 @@ impl Mirror {
 
     pub fn deadline(&self) -> Option<Instant> {
         let soon = earliest(self.evaluate_at, self.following.again_at);
+        let soon = earliest(soon, self.awaits_secondary_until());
         let late = earliest(
             self.following.swap_until,
             earliest(self.parts_at(), self.runner.grace_period),

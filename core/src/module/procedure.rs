@@ -3,7 +3,7 @@
 
 use crate::{
     effect::{
-        ApplicationCondition, ScriptAction,
+        ApplicationCondition, OverwriteRight, ScriptAction,
         ScriptName::{
             Poststop, Prestart, StartBoth, StartPrim, StartSec, StartSecond, StopBoth, StopPrim,
             StopSec, StopSecond, Transition,
@@ -68,6 +68,9 @@ pub enum GenerationStart {
     AtOnce,
     /// When the application first needs the generation. See `mirror/deferral.rs`.
     Deferred,
+    /// The generation is the current one, in which the peer is expected to rejoin. See
+    /// `mirror/rejoining.rs`.
+    Continued,
 }
 
 pub(super) const CHANGING: RecordChange = RecordChange::Application(ApplicationCondition::Changing);
@@ -120,7 +123,7 @@ pub fn promote(
     NextGeneration { generation, begins }: NextGeneration,
     is_handed_over: bool,
 ) -> RunningProcedure {
-    let held = begins == GenerationStart::Deferred;
+    let held = begins != GenerationStart::AtOnce;
     let mut changes = before;
     changes.push(if held { RecordChange::Settled } else { RecordChange::Advance(generation) });
     changes.push(RecordChange::WasPrimary(true));
@@ -147,6 +150,7 @@ pub fn promote(
         steps.push(ProcedureStep::Volume(VolumeRequest::Serve { generation, held }));
     }
     steps.push(if is_handed_over { ProcedureStep::AddressTake } else { ProcedureStep::AddressAdd });
+    steps.extend((begins == GenerationStart::Continued).then_some(ProcedureStep::AwaitSecondary));
     if from == State::Second {
         steps.push(ProcedureStep::Script(StartPrim));
     } else {
@@ -186,7 +190,7 @@ pub fn resume(
     before: Vec<RecordChange>,
     NextGeneration { generation, begins }: NextGeneration,
 ) -> RunningProcedure {
-    let held = begins == GenerationStart::Deferred;
+    let held = begins != GenerationStart::AtOnce;
     let (mut changes, mut steps) = (before, Vec::new());
     if !held {
         changes.push(RecordChange::Advance(generation));
@@ -213,10 +217,29 @@ pub fn follow(
     let starts = [Transition, StartBoth, StartSecond, StartSec];
     steps.extend(starts.map(ProcedureStep::Script));
     if procedure_options.replicated {
-        let follow = VolumeRequest::Follow { source, generation, quarantine_as, full };
+        let overwrites = OverwriteRight::UntilCaughtUp;
+        let follow = VolumeRequest::Follow { source, generation, quarantine_as, full, overwrites };
         steps.push(ProcedureStep::Volume(follow));
     }
     RunningProcedure::new(Goal::Following, State::Wait, State::Second, ScriptAction::Start, steps)
+}
+
+/// Returns the procedure from WAIT to SECOND for a former primary, whose copy stays current.
+pub fn rejoin(
+    procedure_options: MirrorProcedureOptions,
+    source: NodeId,
+    generation: Generation,
+) -> RunningProcedure {
+    let mut steps =
+        [Transition, StartBoth, StartSecond, StartSec].map(ProcedureStep::Script).to_vec();
+    if procedure_options.on_receipt && !mutant::active(Mutant::MemoryCountsAsDisk) {
+        steps.push(ProcedureStep::Record(vec![RecordChange::NotFlushed]));
+    }
+    let (quarantine_as, overwrites) = (None, OverwriteRight::Never);
+    let follow =
+        VolumeRequest::Follow { source, generation, quarantine_as, full: false, overwrites };
+    steps.push(ProcedureStep::Volume(follow));
+    RunningProcedure::new(Goal::Rejoining, State::Wait, State::Second, ScriptAction::Start, steps)
 }
 
 /// Adds another call of `stop_prim force` to the start of the procedure `then`. The call has a
@@ -236,6 +259,7 @@ pub fn follow_again(source: NodeId, generation: Generation, full: bool) -> Runni
             generation,
             quarantine_as: None,
             full,
+            overwrites: OverwriteRight::UntilCaughtUp,
         }),
     ];
     RunningProcedure::new(Goal::Following, State::Second, State::Second, ScriptAction::Start, steps)

@@ -12,6 +12,7 @@ use crate::{
     ids::OpId,
     module::record::RecordChange,
     status::{State, WaitReason},
+    time::Instant,
 };
 
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -41,6 +42,8 @@ pub enum ProcedureStep {
     /// Wait until the record shows that the application is stopping. The step does not wait if the
     /// state disk is unhealthy.
     AwaitNote,
+    /// Wait, for a limited time, until the former primary is an in-sync secondary.
+    AwaitSecondary,
     /// Install the table of a farm's packet filter.
     Filter,
     /// Remove a farm's packet filter.
@@ -65,6 +68,8 @@ pub enum Goal {
     Vacated,
     /// This node is secondary and replicates from the primary.
     Following,
+    /// This node is secondary, and its copy has stayed current since it was primary.
+    Rejoining,
     /// The application was stopped and started again on this node.
     Restarted,
     /// Notification scripts have run, and the mode is unchanged.
@@ -90,6 +95,8 @@ pub enum Awaited {
     Commit,
     /// The completion of the write that records the state of the application.
     Note,
+    /// The former primary's report that it is in sync, or this time.
+    Secondary(Instant),
 }
 
 #[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]

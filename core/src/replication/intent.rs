@@ -109,6 +109,8 @@ pub struct Intent {
     last_batch: BatchId,
     /// Whether a region must also reach the target of a pre-copy before it is cleared.
     awaits_precopy: bool,
+    /// The regions that are dirty only because this node, as secondary, has stored its primary's.
+    inherited: BTreeSet<DirtyRegionId>,
 }
 
 impl Intent {
@@ -129,6 +131,15 @@ impl Intent {
                 .collect(),
             ..Self::default()
         }
+    }
+
+    pub fn set_inherited(&mut self, dirty_regions: BTreeSet<DirtyRegionId>) {
+        self.inherited = dirty_regions;
+    }
+
+    /// Returns the dirty regions, except those that are only inherited from the former primary.
+    pub fn own_regions(&self) -> impl Iterator<Item = DirtyRegionId> + '_ {
+        self.dirty_regions().filter(|it| !self.inherited.contains(it))
     }
 
     pub fn count(&self) -> usize {
@@ -155,6 +166,7 @@ impl Intent {
     /// current position, or `None` if changes are not being shipped. If the region is already
     /// dirty, `settled` is ignored.
     pub fn touch(&mut self, dirty_region: DirtyRegionId, settled: Option<Seq>) -> Option<BatchId> {
+        self.inherited.remove(&dirty_region);
         if let Some(known) = self.dirty_regions.get_mut(&dirty_region) {
             known.changes += 1;
             if !active(Mutant::PrecopyMissesChanges) {
@@ -170,6 +182,7 @@ impl Intent {
     /// Marks a region as dirty without a local change, because the region is dirty on the peer.
     /// Returns the batch to wait for, or `None` if the region is already durable in the log.
     pub fn add(&mut self, dirty_region: DirtyRegionId) -> Option<BatchId> {
+        self.inherited.remove(&dirty_region);
         if let Some(known) = self.dirty_regions.get_mut(&dirty_region) {
             (known.settled, known.precopy) = (None, RegionPrecopy::Due);
             return known.pending;

@@ -28,7 +28,10 @@
 //! This state machine does not know the content of changes or items. The data path handles the
 //! content, and must not submit two changes to the same bytes or names concurrently.
 
-use std::{collections::VecDeque, time::Duration};
+use std::{
+    collections::{BTreeSet, VecDeque},
+    time::Duration,
+};
 
 use crate::{
     effect::{Outcome, SourceActivity, VolumeEvent},
@@ -37,7 +40,7 @@ use crate::{
     machine::{Machine, Out, earliest},
     mutant::{Mutant, active},
     replication::{
-        intent::{BatchId, Intent},
+        intent::{BatchId, DirtyRegionId, Intent},
         stream::{STREAM_PROTOCOL_VERIFY, StreamElement, ToTarget},
         window::ShippingWindow,
     },
@@ -103,7 +106,8 @@ impl SourceHealth {
 }
 
 /// Whether a new source's generation has been stored durably. Until then, the peer may still take
-/// over. The source must therefore not report any write as safe.
+/// over. The source must therefore not report any write as safe. A source whose target is in sync
+/// needs no new generation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum GenerationRecord {
     Durable,
@@ -168,6 +172,8 @@ pub struct ReplicationSource {
     parted: bool,
     /// Whether the module wants to know of the application's next request.
     reports_activity: bool,
+    /// Whether the module is about to continue without the target.
+    has_dismissed: bool,
     connected: bool,
     /// The most recently negotiated version of the stream.
     protocol: u16,
@@ -210,6 +216,7 @@ impl ReplicationSource {
             barred: None,
             parted: false,
             reports_activity: false,
+            has_dismissed: false,
             connected: false,
             protocol: 0,
             session: 0,
@@ -223,6 +230,20 @@ impl ReplicationSource {
     pub fn hold_barriers(&mut self, held: bool) {
         let held = held && !active(Mutant::BarrierBeforeGeneration);
         self.record = if held { GenerationRecord::Deferred } else { GenerationRecord::Durable };
+    }
+
+    /// Names the dirty regions that this node stored for its primary, in case that node is restored
+    /// from a snapshot. While barriers are held, only the daemon that has handed over can connect.
+    /// Its own log is complete, so these regions are not compared then. They stay dirty as usual.
+    pub fn inherit(&mut self, dirty_regions: BTreeSet<DirtyRegionId>) {
+        if self.record != GenerationRecord::Durable {
+            self.intent.set_inherited(dirty_regions);
+        }
+    }
+
+    fn end_deferral(&mut self) {
+        self.record = GenerationRecord::Durable;
+        self.intent.set_inherited(BTreeSet::new());
     }
 
     pub const fn mode(&self) -> SourceMode {
@@ -323,8 +344,9 @@ impl ReplicationSource {
                 self.admission = Some(Admission { full });
             }
             SourceCommand::Standalone(generation) => self.go_standalone(now, generation, out),
-            SourceCommand::ReportActivity => {
+            SourceCommand::Dismiss => {
                 self.reports_activity = true;
+                self.has_dismissed = !active(Mutant::ResyncUndoesConsent);
                 if self.open > 0 || self.window.is_waiting() {
                     self.report_activity(out);
                 }
@@ -350,7 +372,8 @@ impl ReplicationSource {
     fn serve(&mut self, generation: Generation, held: bool, out: &mut Out<SourceAction>) {
         if generation != self.generation {
             self.drop_stream(out);
-            self.generation = generation;
+            (self.generation, self.has_dismissed) = (generation, false);
+            self.end_deferral();
             self.hold_barriers(held);
         }
         if self.health == SourceHealth::Fenced {
@@ -363,8 +386,8 @@ impl ReplicationSource {
             self.drop_stream(out);
         }
         self.generation = generation;
-        self.record = GenerationRecord::Durable;
-        (self.parted, self.reports_activity) = (false, false);
+        self.end_deferral();
+        (self.parted, self.reports_activity, self.has_dismissed) = (false, false, false);
         if let SourceState::Resyncing(resync) = &mut self.mode {
             resync.stalled = false;
         }

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use crate::{
     config::module::BarrierAcknowledgement,
-    effect::{Outcome, VolumeEvent},
+    effect::{Outcome, OverwriteRight, VolumeEvent},
     generation::Generation,
     ids::{OpId, Seq},
     machine::{Machine, Out, earliest},
@@ -43,6 +43,8 @@ pub use vocabulary::*;
 
 /// The delay between two attempts to connect.
 pub const RECONNECT_PERIOD: Duration = Duration::from_millis(500);
+/// The same in a switchover, where the application waits for the target.
+const REJOIN_PERIOD: Duration = Duration::from_millis(25);
 /// If attempts to connect to the source keep failing for this long, the failure is reported.
 pub const TROUBLE_DELAY: Duration = Duration::from_secs(2);
 /// An applied change is synced within this time, even if the source requests no sync.
@@ -101,6 +103,7 @@ pub struct ReplicationTarget {
     /// Whether the copy has become equal to the source's copy in this session. If so, an
     /// interrupted stream can be resumed.
     caught_up: bool,
+    overwrites: OverwriteRight,
     received: Seq,
     applied: Seq,
     durable: Seq,
@@ -133,6 +136,7 @@ impl ReplicationTarget {
             greeted_at: now,
             session: None,
             caught_up: false,
+            overwrites: OverwriteRight::Always,
             received: Seq(0),
             applied: Seq(0),
             durable: Seq(0),
@@ -150,6 +154,11 @@ impl ReplicationTarget {
 
     pub const fn state(&self) -> TargetState {
         self.state
+    }
+
+    /// Call this before the target has connected.
+    pub const fn limit_overwrites(&mut self, overwrites: OverwriteRight) {
+        self.overwrites = overwrites;
     }
 
     /// Returns the source's generation.
@@ -208,7 +217,9 @@ impl ReplicationTarget {
         // Do not report the first failures, because a source that has just started is often reached
         // only at the second or third attempt.
         let since = *self.failing_since.get_or_insert(now);
-        if now >= since + TROUBLE_DELAY && self.refusal.as_ref() != Some(&reason) {
+        if self.overwrites == OverwriteRight::Never && self.session.is_none() {
+            self.retry_at = now + (now.since(since) / 8).clamp(REJOIN_PERIOD, RECONNECT_PERIOD);
+        } else if now >= since + TROUBLE_DELAY && self.refusal.as_ref() != Some(&reason) {
             self.refusal = Some(reason.clone());
             out.push(TargetAction::Event(VolumeEvent::Trouble { reason }));
         }
@@ -324,6 +335,11 @@ impl ReplicationTarget {
             self.hang_up(now, reason, out);
             return;
         }
+        let is_resync = matches!(kind, ElementKind::Work { .. })
+            && !(self.caught_up || self.announcement.is_some());
+        if is_resync && self.overwrites == OverwriteRight::Never {
+            return self.hang_up(now, "the copies may differ, and need a resync".into(), out);
+        }
         if self.durable == self.received {
             self.sync_at = now + SYNC_PERIOD;
         }
@@ -407,6 +423,9 @@ impl ReplicationTarget {
         }
         self.announcement = None;
         self.caught_up = true;
+        if self.overwrites == OverwriteRight::UntilCaughtUp {
+            self.overwrites = OverwriteRight::Never;
+        }
         if self.state == TargetState::Syncing {
             self.state = TargetState::Following;
         }
@@ -529,7 +548,9 @@ impl Machine for ReplicationTarget {
                 // Fail even if the stream is disconnected. Otherwise the copy would still count as
                 // in sync, and could resume the stream or take over. The last sync before a
                 // takeover waits for the latest findings, so they count while the target drains.
-                let counts = self.state == TargetState::Syncing || self.caught_up;
+                let counts = self.state == TargetState::Syncing
+                    || self.caught_up
+                    || self.overwrites == OverwriteRight::Never;
                 if (counts || self.state == TargetState::Following)
                     && self.state != TargetState::Ended
                 {

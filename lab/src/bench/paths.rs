@@ -19,7 +19,7 @@ use std::{
 use anyhow::{Context, Result, bail};
 use havre_core::{
     config::module::{ReplicatedConfig, RfsConfig, WriteMode},
-    effect::{Outcome, VolumeEvent, VolumeRequest},
+    effect::{Outcome, OverwriteRight, VolumeEvent, VolumeRequest},
     generation::{Generation, Origin},
     ids::{ModuleId, NodeId},
 };
@@ -138,7 +138,13 @@ pub(super) fn get_in_sync(
     ask(1, VolumeRequest::Prepare)?;
     ask(
         1,
-        VolumeRequest::Follow { source: NodeId(0), generation, quarantine_as: None, full: false },
+        VolumeRequest::Follow {
+            source: NodeId(0),
+            generation,
+            quarantine_as: None,
+            full: false,
+            overwrites: OverwriteRight::Always,
+        },
     )?;
     let end = Instant::now() + SYNC_LIMIT;
     while !matches!(events.try_recv(), Ok(VolumeEvent::CaughtUp { .. })) {

@@ -150,6 +150,11 @@ impl<H: BlockSourceHost> SourceDriver for BlockSource<H> {
         self.obey(op, command);
     }
 
+    /// A secondary marks no single region for reasons of its own.
+    fn inherited_regions(&mut self) -> std::collections::BTreeSet<DirtyRegionId> {
+        self.machine().intent().dirty_regions().collect()
+    }
+
     fn key_of(&self, dirty_region: DirtyRegionId) -> Option<ItemKey> {
         Some(key_of(dirty_region))
     }

@@ -48,6 +48,8 @@ pub struct DataPathRoles<S, T, A> {
     last_op: u64,
     /// Whether the local data come from a pre-copy, and have not been resynchronised since.
     is_precopied: bool,
+    /// Whether the last role was a target that caught up.
+    was_in_sync: bool,
 }
 
 impl<S, T, A> Default for DataPathRoles<S, T, A> {
@@ -58,6 +60,7 @@ impl<S, T, A> Default for DataPathRoles<S, T, A> {
             waiting: VecDeque::new(),
             last_op: 0,
             is_precopied: false,
+            was_in_sync: false,
         }
     }
 }
@@ -97,6 +100,23 @@ impl<S: SourceDriver, T: TargetDriver, A> DataPathRoles<S, T, A> {
         }
     }
 
+    /// Tells a new role what depends on the request and on the previous role.
+    fn instruct(&mut self, request: &VolumeRequest) {
+        match (request, &mut self.role) {
+            (VolumeRequest::Follow { overwrites, .. }, DataPathRole::Target(target)) => {
+                target.state().machine.limit_overwrites(*overwrites);
+            }
+            (VolumeRequest::Serve { .. }, DataPathRole::Source(source)) if self.was_in_sync => {
+                let inherited = source.inherited_regions();
+                source.state().machine.inherit(inherited);
+            }
+            // The copy of a stopped module may have been changed.
+            (VolumeRequest::Prepare, _) => {}
+            _ => return,
+        }
+        self.was_in_sync = false;
+    }
+
     /// Passes a command to the role's state machine. Returns `false` if the command does not apply
     /// to the current role.
     fn pass_on(&mut self, op: OpId, request: &VolumeRequest) -> bool {
@@ -110,9 +130,7 @@ impl<S: SourceDriver, T: TargetDriver, A> DataPathRoles<S, T, A> {
             (&Standalone { generation }, Source(it)) => {
                 it.command(op, SourceCommand::Standalone(generation))
             }
-            (VolumeRequest::ReportActivity, Source(it)) => {
-                it.command(op, SourceCommand::ReportActivity)
-            }
+            (VolumeRequest::Dismiss, Source(it)) => it.command(op, SourceCommand::Dismiss),
             (&Close { clean }, Source(it)) => it.command(op, SourceCommand::Close { clean }),
             (Serve { .. }, Target(target)) => target.command(op, TargetCommand::Serve),
             (Settle, Target(target)) => target.command(op, TargetCommand::Settle),
@@ -181,9 +199,11 @@ pub trait DataPathDriver {
 
     /// Completes the command that caused the change of role.
     fn role_changed(&mut self, changed: Outcome) {
-        let Some(RunningCommand { asker, outcome, .. }) = self.roles().running.take() else {
+        let roles = self.roles();
+        let Some(RunningCommand { request, asker, outcome, .. }) = roles.running.take() else {
             return;
         };
+        roles.instruct(&request);
         self.answer(asker, if changed == Outcome::Done { outcome } else { changed });
     }
 
@@ -204,7 +224,7 @@ pub trait DataPathDriver {
             _ if is_passed_on => None,
             VolumeRequest::Admit { .. }
             | VolumeRequest::Standalone { .. }
-            | VolumeRequest::ReportActivity => {
+            | VolumeRequest::Dismiss => {
                 Some(Outcome::Failed("this node is not the primary".into()))
             }
             // `Settle` makes received data durable. Only a target receives data, so there is
@@ -235,7 +255,9 @@ pub trait DataPathDriver {
             Some((running.request.clone(), *outcome == Outcome::Done))
         });
         reports.finished.clear();
-        roles.is_precopied &= !events.iter().any(|it| matches!(it, VolumeEvent::CaughtUp { .. }));
+        if events.iter().any(|it| matches!(it, VolumeEvent::CaughtUp { .. })) {
+            (roles.is_precopied, roles.was_in_sync) = (false, is_target);
+        }
         events.into_iter().for_each(|event| self.report(event));
         let changed = match ended {
             None => None,

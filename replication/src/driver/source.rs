@@ -1,6 +1,8 @@
 //! Drives the state machine of the source (the primary's side of replication). The driver executes
 //! the machine's actions and passes the target's messages to the machine.
 
+use std::collections::BTreeSet;
+
 use havre_core::{
     effect::{Outcome, VolumeEvent},
     ids::{NodeId, OpId, Seq},
@@ -111,6 +113,12 @@ pub trait SourceDriver {
             "the other node asked for the sizes of the replicated directories, but this volume \
              has no directories",
         ))
+    }
+
+    /// Returns the dirty regions that came from the former primary. It is called for a new source
+    /// whose node was an in-sync secondary.
+    fn inherited_regions(&mut self) -> BTreeSet<DirtyRegionId> {
+        BTreeSet::new()
     }
 
     /// Forgets what the store knows about the target's copy, apart from the dirty regions.

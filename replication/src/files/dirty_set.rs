@@ -66,6 +66,13 @@ pub enum OwnDirtyRegion {
     Leftover,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum MarkOrigin {
+    /// This includes all marks from before the daemon's start.
+    ThisNode,
+    OnlyPrimary,
+}
+
 /// The dirty regions of one module on this node.
 #[derive(Debug)]
 pub struct DirtySet {
@@ -74,7 +81,7 @@ pub struct DirtySet {
     items: HashMap<DirtyRegionId, DirtyItem>,
     /// The dirty regions that are in the log and have not been cleared in memory. Regions that were
     /// cleared only in memory reappear after a crash.
-    marked: BTreeMap<DirtyRegionId, ()>,
+    marked: BTreeMap<DirtyRegionId, MarkOrigin>,
     everything: bool,
     /// The dirty regions that a secondary has set for its own reasons. The primary cannot clear
     /// them.
@@ -121,7 +128,7 @@ impl DirtySet {
                 Some((&TAG_ITEM, bytes)) => match DirtyItem::decode(bytes) {
                     Ok(item) => {
                         let id = set.id(item);
-                        set.marked.insert(id, ());
+                        set.marked.insert(id, MarkOrigin::ThisNode);
                     }
                     Err(_) => rotten = true,
                 },
@@ -264,7 +271,19 @@ impl DirtySet {
                 self.own.remove(dirty_region);
             }
         }
-        self.persist(dirty_regions)
+        let mut theirs = dirty_regions.to_vec();
+        theirs.retain(|id| self.marked.get(id) != Some(&MarkOrigin::ThisNode));
+        self.persist(dirty_regions)?;
+        for id in theirs {
+            self.marked.entry(id).and_modify(|origin| *origin = MarkOrigin::OnlyPrimary);
+        }
+        Ok(())
+    }
+
+    /// Returns the dirty regions that only the primary has set.
+    pub fn marked_by_primary(&self) -> impl Iterator<Item = DirtyRegionId> {
+        let theirs = self.marked.iter().filter(|(_, origin)| **origin == MarkOrigin::OnlyPrimary);
+        theirs.map(|(id, _)| *id).filter(|id| !self.own.contains_key(id))
     }
 
     /// Clears the dirty regions that the primary has cleared. A region stays dirty if the secondary
@@ -308,7 +327,7 @@ impl DirtySet {
         let mut records = Vec::with_capacity(dirty_regions.len());
         for id in dirty_regions {
             if let Some(item) = self.items.get(id)
-                && self.marked.insert(*id, ()).is_none()
+                && self.marked.insert(*id, MarkOrigin::ThisNode).is_none()
             {
                 records.push(tagged(TAG_ITEM, &item.encode()));
             }

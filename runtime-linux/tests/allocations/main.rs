@@ -12,7 +12,7 @@ use std::{
 };
 
 use havre_core::{
-    effect::{VolumeEvent, VolumeRequest},
+    effect::{OverwriteRight, VolumeEvent, VolumeRequest},
     generation::{Generation, Origin},
     ids::NodeId,
 };
@@ -62,6 +62,7 @@ fn reads_writes_and_flushes_allocate_nothing_on_either_node() -> anyhow::Result<
     source.send_command_and_wait(VolumeRequest::Serve { generation, held: false })?;
     source.send_command_and_wait(VolumeRequest::Admit { peer: NodeId(1), full: false })?;
     target.send_command_and_wait(VolumeRequest::Follow {
+        overwrites: OverwriteRight::Always,
         full: false,
         source: NodeId(0),
         generation,

@@ -257,6 +257,9 @@ impl DirectEngine<'_> {
     /// Handles an established connection. Closes the connection immediately if the data path has
     /// abandoned this attempt in the meantime.
     pub(super) fn connected(&mut self, host: HostId, stream: StreamId, attempt: u64) {
+        if self.streams.peer(stream, host).is_none() {
+            return self.not_connected(host, attempt);
+        }
         let Some(daemon) = self.machines[host.index()].node_mut() else { return };
         if daemon.connecting != Some(attempt) {
             return self.close_stream(host, stream, true);

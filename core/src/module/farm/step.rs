@@ -236,7 +236,12 @@ impl FarmModule {
                 }
             }
             // These goals concern only mirrors.
-            Goal::Cleaned | Goal::Following | Goal::Notice | Goal::Vacated | Goal::Yielded => {}
+            Goal::Cleaned
+            | Goal::Following
+            | Goal::Rejoining
+            | Goal::Notice
+            | Goal::Vacated
+            | Goal::Yielded => {}
         }
     }
 }

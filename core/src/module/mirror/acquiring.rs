@@ -110,7 +110,7 @@ impl Mirror {
         let is_handed_over =
             from == State::Second && self.summary().is_some_and(|summary| !summary.serving);
         let begins = self.plan_generation(generation, &before);
-        let generation = procedure::NextGeneration { generation, begins };
+        let generation = self.continued(procedure::NextGeneration { generation, begins });
         let sequence = procedure::promote(
             self.settings.procedure_options,
             from,

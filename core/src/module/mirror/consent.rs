@@ -35,6 +35,10 @@ impl Mirror {
         if claim.generation.number <= reached {
             return;
         }
+        // A switchover may need no new generation, so a late copy of its claim passes that test.
+        if claim.promote && self.mode.follows() && self.search.lent == Some(claim.generation) {
+            return;
+        }
         let is_confirmed = summary.is_some_and(|b| b.wanting || b.serving);
         if !is_confirmed {
             self.peer.early = Some(claim.clone());
@@ -60,6 +64,7 @@ impl Mirror {
             self.promised_until = now + self.settings.timeout;
         }
         if self.may_lend(claim) {
+            self.search.lent = Some(claim.generation);
             return out.push(MirrorAction::ClaimAnswer { nonce, verdict: ClaimDecision::Lent });
         }
         self.outdated = true;
@@ -93,14 +98,15 @@ impl Mirror {
     }
 
     /// Returns whether this copy may stay current although the peer becomes primary. This node then
-    /// takes the application back if the peer dies before its first barrier. The witness would
-    /// refuse that after the barrier, unless this node has consented again.
+    /// takes the application back if the peer dies before it has written alone. To know that, it
+    /// must [rejoin](super::rejoining) or ask the witness.
     fn may_lend(&self, claim: &Claim) -> bool {
         claim.promote
             && !claim.forced
             && self.yields()
             && !mutant::active(Mutant::RoleNotLent)
-            && self.reach.witness
+            && (self.reach.witness
+                || self.settings.procedure_options.replicated && !self.hands_back)
             && self.summary().is_some_and(|it| it.fitness.is_some())
     }
 

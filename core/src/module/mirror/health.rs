@@ -274,6 +274,7 @@ impl Mirror {
     fn is_peer_current(&self) -> bool {
         match self.link() {
             Some(SecondaryProgress::InSync) => true,
+            Some(SecondaryProgress::CaughtUp) => self.lineage().peer_in_sync,
             Some(SecondaryProgress::PeerLost) => self.proof.is_some() || self.idle_until.is_some(),
             _ => false,
         }

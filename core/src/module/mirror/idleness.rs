@@ -9,11 +9,9 @@
 
 use std::time::Duration;
 
-use super::{Mirror, MirrorAction, MirrorMode, SecondaryProgress, health::AwaitedProof};
+use super::{Mirror, MirrorMode, SecondaryProgress, health::AwaitedProof};
 use crate::{
-    effect::VolumeRequest,
     generation::Origin,
-    machine::Out,
     mutant::{self, Mutant},
     status::{Phase, State},
     time::Instant,
@@ -40,9 +38,8 @@ impl Mirror {
             && !mutant::active(Mutant::IdlePrimaryOutdates)
     }
 
-    pub(super) fn stay_idle(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
+    pub(super) fn stay_idle(&mut self, now: Instant) {
         self.idle_until = Some(now + IDLE_LIMIT);
-        self.volume(VolumeRequest::ReportActivity, out);
     }
 
     /// Starts to record the postponed generation, if there is one.

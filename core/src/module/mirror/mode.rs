@@ -27,8 +27,7 @@ pub(super) enum MirrorMode {
     Promoting {
         /// The role that is passed to the stop scripts if the promotion is abandoned.
         from: State,
-        /// Set once a deferred generation is recorded. The peer is then resynchronised while the
-        /// application is still starting.
+        /// Set once the peer has rejoined, or a deferred generation is recorded.
         link: Option<SecondaryProgress>,
     },
     Primary {
@@ -70,6 +69,8 @@ pub(super) struct RoleSearch {
     pub(super) failover_off: bool,
     /// The time until which this node waits for the peer to take the role in a switchover.
     pub(super) yield_until: Instant,
+    /// The generation of the claim to which this node has lent its role.
+    pub(super) lent: Option<Generation>,
     /// The reason why the last attempt to become primary failed. It is kept while the attempts
     /// continue.
     pub(super) refused: Option<WaitReason>,
@@ -285,6 +286,9 @@ impl StoppingSecondary {
 pub(super) enum FollowingProgress {
     /// This copy is being resynchronised.
     Following,
+    /// This node has handed its role over, and is connecting to the new primary. As far as this
+    /// node knows, this copy holds every acknowledged write.
+    Rejoining,
     /// This copy equals the primary's copy, and that fact is being written to the record.
     Adopting,
     /// This copy is in sync, so this node may take over.
@@ -292,4 +296,11 @@ pub(super) enum FollowingProgress {
     /// The replication stream is disconnected. As far as this node knows, this copy still holds
     /// every acknowledged write.
     Detached,
+}
+
+impl FollowingProgress {
+    /// Returns whether the copy is complete, and is not being resynchronised.
+    pub(super) const fn is_current(self) -> bool {
+        matches!(self, Self::Rejoining | Self::Ready | Self::Detached)
+    }
 }

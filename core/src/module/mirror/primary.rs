@@ -260,8 +260,11 @@ impl Mirror {
         let may_stay_idle = self.may_stay_idle();
         self.set_link(now, SecondaryProgress::PeerLost, reason, out);
         self.peer_lost_at = now;
+        if self.settings.procedure_options.replicated {
+            self.volume(VolumeRequest::Dismiss, out);
+        }
         if may_stay_idle && !mutant::active(Mutant::StandaloneBeforeCommit) {
-            return self.stay_idle(now, out);
+            return self.stay_idle(now);
         }
         let generation = self.new_generation(Origin::Standalone);
         if mutant::active(Mutant::StandaloneBeforeCommit) {

@@ -15,6 +15,7 @@ use crate::{
         procedure::{self, StopGoal},
         record::RecordChange,
         runner::ModuleKind,
+        sequence::RunningProcedure,
     },
     mutant::{self, Mutant},
     quorum::policy::PolicyKind,
@@ -39,24 +40,32 @@ impl Mirror {
         if quarantine_as.is_some_and(|given_up| given_up != generation && Some(given_up) == own) {
             self.notify(EventKind::SplitBrain { stays: false }, out);
         }
+        let (source, full) = (self.settings.peer, self.needs_full_resync());
+        (self.outdated, self.edition.compares_all) = (false, full);
+        let options = self.settings.procedure_options;
+        self.become_secondary(
+            now,
+            procedure::follow(options, source, generation, quarantine_as, full),
+            out,
+        );
+    }
+
+    pub(super) fn become_secondary(
+        &mut self,
+        now: Instant,
+        mut sequence: RunningProcedure,
+        out: &mut Out<MirrorAction>,
+    ) {
         self.notify(
             EventKind::ActionCalled { action: ModuleAction::Second, by: Actor::Automatic },
             out,
         );
-        self.outdated = false;
         self.following.is_preferred = false;
         self.search.refused = None;
         self.transition(now, MirrorMode::Joining, StateReason::OtherIsPrimary, out);
-        let full = self.needs_full_resync();
-        self.edition.compares_all = full;
-        self.notify(EventKind::ResyncStarted { target: true, full }, out);
-        let source = self.settings.peer;
-        let mut sequence = procedure::follow(
-            self.settings.procedure_options,
-            source,
-            generation,
-            quarantine_as,
-            full,
+        self.notify(
+            EventKind::ResyncStarted { target: true, full: self.edition.compares_all },
+            out,
         );
         if self.has_leftovers() {
             sequence = procedure::after_repeated_stop(sequence);
@@ -92,10 +101,8 @@ impl Mirror {
     /// Reconnects to the primary after the replication stream was lost and the primary continued
     /// alone.
     pub(super) fn follow_again(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
-        let MirrorMode::Secondary {
-            data: FollowingProgress::Following | FollowingProgress::Detached,
-        } = self.mode
-        else {
+        use FollowingProgress::{Detached, Following, Rejoining};
+        let MirrorMode::Secondary { data: Following | Rejoining | Detached } = self.mode else {
             return;
         };
         let Some(summary) = self.summary() else { return };
@@ -127,7 +134,8 @@ impl Mirror {
         bytes_copied: u64,
         out: &mut Out<MirrorAction>,
     ) {
-        let MirrorMode::Secondary { data: FollowingProgress::Following } = self.mode else {
+        use FollowingProgress::{Following, Rejoining};
+        let MirrorMode::Secondary { data: Following | Rejoining } = self.mode else {
             return;
         };
         let current = self.peer.summary.as_ref().and_then(|b| b.lineage.current);
@@ -153,7 +161,7 @@ impl Mirror {
         if on_receipt && !mutant::active(Mutant::MemoryCountsAsDisk) {
             changes.push(RecordChange::NotFlushed);
         }
-        self.settled = false;
+        (self.settled, self.following.again_at) = (false, None);
         self.transition(
             now,
             MirrorMode::Secondary { data: FollowingProgress::Adopting },
@@ -264,7 +272,7 @@ impl Mirror {
         }
     }
 
-    fn recheck_primary(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
+    pub(super) fn recheck_primary(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
         if self.peer.alive {
             self.primary_heard(now, out);
             if mutant::active(Mutant::ReconnectsOnOldHeartbeat) {
@@ -314,9 +322,7 @@ impl Mirror {
         }
         match data {
             // The primary has continued without this copy.
-            FollowingProgress::Ready | FollowingProgress::Detached
-                if open && relation == Relation::RemoteNewer =>
-            {
+            _ if data.is_current() && open && relation == Relation::RemoteNewer => {
                 if data == FollowingProgress::Ready {
                     self.transition(
                         now,
@@ -325,14 +331,18 @@ impl Mirror {
                         out,
                     );
                 }
-                if self.following.again_at.is_none() {
+                if self.following.again_at.is_none() || data == FollowingProgress::Rejoining {
                     self.following.again_at = Some(now);
                 }
             }
-            FollowingProgress::Ready | FollowingProgress::Detached
-                if matches!(relation, Relation::Diverged | Relation::Unrelated) =>
+            _ if data.is_current()
+                && matches!(relation, Relation::Diverged | Relation::Unrelated) =>
             {
                 self.stop_to(now, &StopGoal::Wait(WaitReason::PeerNotReady), false, out);
+            }
+            // The primary counts on this node, so limit the wait for the data path's report.
+            FollowingProgress::Rejoining if open => {
+                self.following.again_at.get_or_insert(now + SWAP_LIMIT);
             }
             _ => {}
         }
@@ -361,15 +371,15 @@ impl Mirror {
         let usable = self.lineage().copy == CopyState::Consistent
             || mutant::active(Mutant::OutdatedMayPromote);
         let usable = usable && !self.outdated && !self.primary_may_restart_alone();
-        let ready = matches!(data, FollowingProgress::Ready | FollowingProgress::Detached);
-        if !(usable && ready) {
+        if !(usable && data.is_current()) {
             let reason = match record.lineage.copy {
                 CopyState::Inconsistent => WaitReason::InconsistentCopy,
                 _ => WaitReason::NotUpToDate,
             };
             return self.stop_to(now, &StopGoal::Wait(reason), false, out);
         }
-        let swapping = self.summary().is_some_and(|b| b.yielding);
+        let swapping =
+            data == FollowingProgress::Rejoining || self.summary().is_some_and(|b| b.yielding);
         if !self.settings.failover && !swapping {
             self.search.failover_off = true;
             self.notify(

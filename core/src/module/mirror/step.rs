@@ -75,6 +75,7 @@ impl ModuleKind for Mirror {
             MirrorMode::Primary { .. }
                 | MirrorMode::Secondary {
                     data: FollowingProgress::Following
+                        | FollowingProgress::Rejoining
                         | FollowingProgress::Ready
                         | FollowingProgress::Detached
                 }
@@ -88,7 +89,7 @@ impl ModuleKind for Mirror {
 
     fn perform_own(
         &mut self,
-        _: Instant,
+        now: Instant,
         step: &ProcedureStep,
         out: &mut Out<MirrorAction>,
     ) -> Option<Awaited> {
@@ -101,6 +102,7 @@ impl ModuleKind for Mirror {
                 Some(Awaited::Commit)
             }
             ProcedureStep::AwaitNote => self.awaits_note().then_some(Awaited::Note),
+            ProcedureStep::AwaitSecondary => self.await_secondary(now, out),
             ProcedureStep::Release => {
                 out.push(MirrorAction::Quorum(quorum::QuorumInput::Release));
                 // In every procedure, the steps before this one have removed the virtual IP address
@@ -265,6 +267,7 @@ impl Mirror {
             self.admission.op = None;
             if let Outcome::Failed(error) = &outcome {
                 self.admission_failed(now, error, out);
+                self.stop_awaiting_secondary(now, out);
             }
             return;
         }
@@ -301,6 +304,8 @@ impl Mirror {
             MirrorRecordPurpose::Application => self.continue_after_note(now, out),
             MirrorRecordPurpose::Edition if !ok => self.editions_write_failed(now),
             MirrorRecordPurpose::Receiving if ok => self.allow_receipts(out),
+            // The new primary waits for this node, whose decision has waited for this write.
+            MirrorRecordPurpose::Note if self.yields() => self.evaluate(now, out),
             MirrorRecordPurpose::InSync
             | MirrorRecordPurpose::Flushed
             | MirrorRecordPurpose::Receiving
@@ -482,6 +487,7 @@ impl Mirror {
                 self.secondary_heard(now, out);
             }
             Goal::Following => self.joined(now, out),
+            Goal::Rejoining => self.rejoining(now, out),
             Goal::Restarted => {
                 self.runner.services = None;
                 if let MirrorMode::Restarting { link } = self.mode {

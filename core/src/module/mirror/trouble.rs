@@ -38,6 +38,7 @@ impl Mirror {
             VolumeEvent::CaughtUp { generation, bytes_copied } => {
                 self.progress = None;
                 self.forget_trouble();
+                self.peer_rejoined(generation);
                 self.source_caught_up(now, generation, bytes_copied, out);
                 self.target_caught_up(now, generation, bytes_copied, out);
             }
@@ -45,6 +46,7 @@ impl Mirror {
                 self.progress = None;
                 self.lose_secondary(now, StateReason::Told(reason.clone()), out);
                 self.detach(now, &reason, out);
+                self.stop_awaiting_secondary(now, out);
             }
             VolumeEvent::BarrierHeld => {
                 self.end_idleness(now);

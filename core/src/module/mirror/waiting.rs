@@ -101,7 +101,13 @@ impl Mirror {
         if let Some(reason) = self.application_obstacle().or_else(|| self.holding_rule()) {
             self.offers_data(now, StopGoal::Wait(reason));
         }
-        match self.decision(now) {
+        let decision = self.decision(now);
+        if decision == Decision::Wait(WaitReason::PeerNotReady)
+            && let Some(generation) = self.generation_to_rejoin()
+        {
+            return self.rejoin(now, generation, out);
+        }
+        match decision {
             Decision::Promote(_) | Decision::Follow { .. } if self.blocked(now, &present) => {}
             Decision::Wait(reason) => {
                 // Make a transition only if the reason has changed.

@@ -129,3 +129,14 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn an_inherited_region_counts_again_once_either_node_marks_it() {
+    let [idle, written, reported] = [1, 2, 3].map(DirtyRegionId);
+    let mut intent = Intent::recovered([idle, written, reported]);
+    intent.set_inherited([idle, written, reported].into());
+    intent.touch(written, None);
+    intent.add(reported);
+    assert_eq!(Vec::from_iter(intent.own_regions()), [written, reported]);
+    assert!(intent.has(idle));
+}

@@ -114,7 +114,7 @@ impl ReplicationSource {
         match &self.mode {
             SourceState::Standalone => self.parted || self.record != GenerationRecord::Durable,
             SourceState::InSync => true,
-            SourceState::Resyncing(resync) => resync.stalled,
+            SourceState::Resyncing(it) => it.stalled || self.record != GenerationRecord::Durable,
             SourceState::PeerLost => !active(Mutant::CompleteBarrierWhilePeerLost),
         }
     }

@@ -47,17 +47,18 @@ impl ReplicationSource {
         self.connected = true;
         self.received_at = now;
         self.durable_at = now;
-        let resumable = hello.resume.filter(|resume| {
-            matches!(self.mode, SourceState::PeerLost)
-                && resume.session == self.session
-                && self.window.can_resume(resume.received)
-        });
         let protocol = hello.protocol.min(STREAM_PROTOCOL);
         self.protocol = protocol;
-        match resumable {
-            Some(resume) => self.resume(now, protocol, resume.received, out),
+        match self.resumable_after(hello) {
+            Some(received) => self.resume(now, protocol, received, out),
             None => self.start_resync(now, protocol, out),
         }
+    }
+
+    fn resumable_after(&self, hello: &StreamHello) -> Option<Seq> {
+        let resume = hello.resume.filter(|it| it.session == self.session)?;
+        (matches!(self.mode, SourceState::PeerLost) && self.window.can_resume(resume.received))
+            .then_some(resume.received)
     }
 
     /// Returns whether the data path must forward [`SourceAction::PersistDirtyRegions`],
@@ -70,9 +71,9 @@ impl ReplicationSource {
     }
 
     fn refusal(&self, hello: &StreamHello) -> Option<String> {
-        let Some(_) = self.admission else {
+        if self.admission.is_none() || self.has_dismissed && self.resumable_after(hello).is_none() {
             return Some("the primary does not expect a secondary yet".into());
-        };
+        }
         if self.health != SourceHealth::Sound || self.closing.is_some() || self.parted {
             return Some("the primary is stopping".into());
         }

@@ -373,7 +373,7 @@ impl ReplicationSource {
         // A full resync lists all items of the copy, so the dirty regions need not be queued
         // individually.
         let dirty_regions: Vec<DirtyRegionId> =
-            self.intent.dirty_regions().filter(|_| !everything).collect();
+            self.intent.own_regions().filter(|_| !everything).collect();
         if let Some(resync) = self.resync() {
             resync.walk = if everything {
                 EnumerationState::Due { restart: true }
@@ -471,6 +471,7 @@ impl ReplicationSource {
         let Some(resync) = self.resync() else { return false };
         let bytes_copied = resync.bytes_copied;
         self.mode = SourceState::InSync;
+        self.end_deferral();
         self.intent.settle(self.window.last());
         if self.intent.everything() {
             // Clear `EVERYTHING` soon. While it is set, every resync compares the whole copy.

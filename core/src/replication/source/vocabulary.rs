@@ -96,8 +96,8 @@ pub enum SourceCommand {
     },
     /// Stop making barriers wait for the target.
     Standalone(Generation),
-    /// Report the application's next request, which needs a generation without the target.
-    ReportActivity,
+    /// Report the application's next request, and begin no resync until `Standalone`.
+    Dismiss,
     /// Make all further requests fail.
     Fence,
     /// Close the source.

@@ -343,3 +343,22 @@ fn a_source_of_an_unknown_version_is_not_followed() {
         assert!(reported[0].contains(&format!("upgrade {upgrade}")), "{reported:?}");
     }
 }
+
+#[test]
+fn no_resync_changes_a_copy_that_may_take_over() {
+    let mut bench = Bench::syncing();
+    bench.target.limit_overwrites(OverwriteRight::UntilCaughtUp);
+    for (seq, kind) in [(11, WORK), (12, CAUGHT_UP), (13, WORK)] {
+        assert_eq!(bench.receive(seq, kind), [apply(seq)]);
+        bench.applied(seq);
+        bench.input(TargetInput::Synced { ok: true });
+    }
+    bench.input(TargetInput::Disconnected { reason: "the source gave the stream up".into() });
+    bench.input(TargetInput::Connected);
+    assert_eq!(bench.input(accept(20, false)), [TargetAction::SendDirtyRegions]);
+    let actions = bench.receive(21, WORK);
+    assert!(
+        matches!(actions[..], [TargetAction::Disconnect, TargetAction::Event(_)]),
+        "{actions:?}"
+    );
+}

@@ -104,7 +104,7 @@ pub(super) struct SourceDataPath {
     /// commands that let a target connect wait in `admissions`.
     offline_scan: Option<BackgroundSearch>,
     admissions: Vec<(OpId, SourceCommand)>,
-    out_of_band_writers: ForeignWriters,
+    pub(super) out_of_band_writers: ForeignWriters,
     sessions: Vec<FuseSession>,
     directories: Vec<PathBuf>,
     /// When the application last wrote to a file in each directory.
@@ -148,6 +148,7 @@ impl SourceDataPath {
         settings: &VolumeSettings,
         mut table: DirtySet,
         generation: Generation,
+        watched_until: Option<FileTime>,
         waker: &Arc<Waker>,
     ) -> Result<Self, (DirtySet, VolumeError)> {
         let role = out_of_band_writers::watched_role(settings, &table);
@@ -174,7 +175,13 @@ impl SourceDataPath {
                     files,
                     offline_scan,
                     admissions: Vec::new(),
-                    out_of_band_writers: ForeignWriters::begin(settings, &places, waker, role),
+                    out_of_band_writers: ForeignWriters::begin(
+                        settings,
+                        &places,
+                        waker,
+                        role,
+                        watched_until,
+                    ),
                     verification: SourceVerification::new(verification::setup(
                         settings, &places, waker,
                     )),

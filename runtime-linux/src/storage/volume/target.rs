@@ -90,7 +90,7 @@ pub(super) struct TargetDataPath {
     /// The background scan for offline changes. The target does not connect until the scan has
     /// finished.
     offline_scan: Option<BackgroundSearch>,
-    out_of_band_writers: ForeignWriters,
+    pub(super) out_of_band_writers: ForeignWriters,
     /// Whether a sync waits until the out-of-band writes so far have been reported.
     is_sync_due: bool,
     quarantine: TargetQuarantine,
@@ -121,6 +121,7 @@ impl TargetDataPath {
         settings: &VolumeSettings,
         mut table: DirtySet,
         generation: Generation,
+        watched_until: Option<FileTime>,
         waker: &Arc<Waker>,
     ) -> Result<Self, (DirtySet, VolumeError)> {
         let parts = DirectWriter::new(&settings.state_dir).and_then(|direct| {
@@ -160,7 +161,13 @@ impl TargetDataPath {
         let mut state = TargetDriverState::new(ReplicationTarget::new(config, clock::now()));
         let setup = verification::setup(settings, applier.places(), waker);
         state.reports.events = repair.unwrap_or_default();
-        let writers = ForeignWriters::begin(settings, applier.places(), waker, WatchedRole::Target);
+        let writers = ForeignWriters::begin(
+            settings,
+            applier.places(),
+            waker,
+            WatchedRole::Target,
+            watched_until,
+        );
         Ok(Self {
             state,
             offline_scan,

@@ -33,7 +33,7 @@ use std::{
 
 use havre_core::{
     config::module::{BarrierAcknowledgement, ReplicatedConfig, WriteMode},
-    effect::{Outcome, VolumeEvent, VolumeRequest},
+    effect::{Outcome, OverwriteRight, VolumeEvent, VolumeRequest},
     ids::NodeId,
 };
 use havre_harness::need;
@@ -216,6 +216,7 @@ fn files_quarantined_after_a_split_brain_are_reported_now_and_at_each_start() {
     pair.admit(true);
     pair.target.boot();
     pair.target.ask_ok(VolumeRequest::Follow {
+        overwrites: OverwriteRight::Always,
         full: false,
         source: NodeId(0),
         generation: generation(1),

@@ -17,6 +17,7 @@ use std::{
 
 use havre_core::{
     effect::{Outcome, StorageProbe, VolumeEvent, VolumeRequest},
+    replication::record::FileTime,
     status::StorageTarget,
     time::Instant,
 };
@@ -165,6 +166,7 @@ pub fn start(
             probed,
             mounts,
             hidden: Vec::new(),
+            watched_until: None,
         }
         .run();
     })?;
@@ -200,6 +202,8 @@ struct VolumeThread {
     probed: Arc<ProbedDirectories>,
     /// The mounts that the new source has hidden, until its request is answered.
     hidden: Vec<HiddenMount>,
+    /// When the last role ended, unless out-of-band writers may have been active then.
+    watched_until: Option<FileTime>,
 }
 
 impl DataPathDriver for VolumeThread {

@@ -159,7 +159,7 @@ impl MountedDirectories {
             }
             VolumeRequest::Admit { .. }
             | VolumeRequest::Standalone { .. }
-            | VolumeRequest::ReportActivity
+            | VolumeRequest::Dismiss
             | VolumeRequest::Precopy(_)
             | VolumeRequest::Settle
             | VolumeRequest::AcknowledgeReceipt

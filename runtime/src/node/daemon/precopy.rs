@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use havre_core::{
-    effect::{Outcome, PrecopyProgress, PrecopyRequest, VolumeRequest},
+    effect::{Outcome, OverwriteRight, PrecopyProgress, PrecopyRequest, VolumeRequest},
     generation::Generation,
     ids::{ModuleId, NodeId},
     replication::source::PRECOPY_LEASE,
@@ -100,9 +100,18 @@ impl<O: Os> RunningModules<O> {
         self.incoming.insert(id, IncomingModule { name: module.name, is_finished: false, until });
         self.volume(id, VolumeRequest::Prepare).await?;
         let (quarantine_as, full) = (Some(generation), true);
-        self.volume(id, VolumeRequest::Follow { source, generation, quarantine_as, full })
-            .await
-            .map(drop)
+        self.volume(
+            id,
+            VolumeRequest::Follow {
+                source,
+                generation,
+                quarantine_as,
+                full,
+                overwrites: OverwriteRight::Always,
+            },
+        )
+        .await
+        .map(drop)
     }
 
     async fn volume(&self, id: ModuleId, request: VolumeRequest) -> Result<Outcome> {

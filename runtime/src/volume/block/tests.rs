@@ -15,7 +15,7 @@ use std::{
 
 use havre_core::{
     config::module::BarrierAcknowledgement::{self, Durable, Received},
-    effect::{VolumeEvent, VolumeRequest},
+    effect::{OverwriteRight, VolumeEvent, VolumeRequest},
     rng::Rng,
 };
 use havre_replication::blocks::{BlockGeometry, REGION_BYTES};
@@ -314,6 +314,7 @@ fn the_iscsi_port_is_held_in_every_role_and_a_node_without_it_does_not_follow() 
         generation: generation(1),
         quarantine_as: None,
         full: false,
+        overwrites: OverwriteRight::Always,
     };
     let words = format!("TCP port {} is in use", target.settings.iscsi_port);
     for request in [VolumeRequest::Prepare, follow] {

@@ -10,7 +10,7 @@ use std::{
 
 use havre_core::{
     config::module::{BarrierAcknowledgement, RfsConfig, WriteMode},
-    effect::{Outcome, VolumeEvent, VolumeRequest},
+    effect::{Outcome, OverwriteRight, VolumeEvent, VolumeRequest},
     generation::{Generation, Origin},
     ids::{ModuleId, NodeId, OpId},
     machine::Out,
@@ -295,7 +295,13 @@ impl VolumePair {
             let generation = self.generation;
             self.command(
                 other,
-                VolumeRequest::Follow { source, generation, quarantine_as: None, full: false },
+                VolumeRequest::Follow {
+                    source,
+                    generation,
+                    quarantine_as: None,
+                    full: false,
+                    overwrites: OverwriteRight::Always,
+                },
             );
         }
     }

@@ -78,16 +78,19 @@ pub(in crate::storage::volume) struct ForeignWriters {
 impl ForeignWriters {
     /// Starts detection. Call this after the directories have been mounted over. Detection runs
     /// only inside a daemon, so it is disabled if `settings` names no descriptor store.
+    /// The previous role has accounted for all changes up to `watched_until`, including its own.
     pub(in crate::storage::volume) fn begin(
         settings: &VolumeSettings,
         places: &ReplicatedDirectories,
         waker: &Arc<Waker>,
         role: WatchedRole,
+        watched_until: Option<FileTime>,
     ) -> Self {
         let serves = role != WatchedRole::Target;
         let (sender, reports) = channel();
         let failures = sender.clone();
         let mut search = ForeignWriterSearch::new(serves, settings, places, waker, sender);
+        search.unwatched_since = watched_until.into_iter().fold(search.unwatched_since, Ord::max);
         let (halt, anchors) = (Arc::clone(&search.halt), SharedAnchors::default());
         let (shared, is_limited) = (Arc::clone(&anchors), Arc::clone(&search.is_limited));
         let last_round = Arc::clone(&search.last_round);
@@ -298,8 +301,13 @@ mod tests {
     fn a_hung_thread_is_given_up_and_the_next_data_path_searches_from_its_last_round() {
         let node = Pair::new(BarrierAcknowledgement::Received, WriteMode::Back).target;
         let (places, waker) = (ReplicatedDirectories::new([]), Waker::new().expect("a waker"));
-        let mut handle =
-            ForeignWriters::begin(&node.settings, &places, &Arc::new(waker), WatchedRole::Target);
+        let mut handle = ForeignWriters::begin(
+            &node.settings,
+            &places,
+            &Arc::new(waker),
+            WatchedRole::Target,
+            None,
+        );
         let ((_sender, reports), (waiters, _waiting)) = (channel(), channel());
         (handle.reports, handle.waiters, handle.first_until) = (reports, waiters, None);
         let hung_since = FileTime { seconds: 1_000, nanoseconds: 0 };

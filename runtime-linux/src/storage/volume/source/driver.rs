@@ -105,6 +105,10 @@ impl SourceDriver for SourceDataPath {
         }
     }
 
+    fn inherited_regions(&mut self) -> std::collections::BTreeSet<DirtyRegionId> {
+        self.files.dirty.marked_by_primary().collect()
+    }
+
     fn key_of(&self, dirty_region: DirtyRegionId) -> Option<ItemKey> {
         self.files.key_of(dirty_region)
     }

@@ -11,7 +11,7 @@ use std::{
 
 use havre_core::{
     config::module::{BarrierAcknowledgement, ReplicatedConfig, RfsConfig, WriteMode},
-    effect::{Outcome, VolumeEvent, VolumeRequest},
+    effect::{Outcome, OverwriteRight, VolumeEvent, VolumeRequest},
     generation::{Generation, Origin},
     ids::{ModuleId, NodeId},
 };
@@ -196,6 +196,7 @@ impl Pair {
         }
         let generation = generation(self.generation);
         self.target.ask_ok(VolumeRequest::Follow {
+            overwrites: OverwriteRight::Always,
             full: false,
             source: NodeId(0),
             generation,

@@ -110,3 +110,14 @@ fn the_shutdown_timestamp_survives_until_it_is_removed_or_the_scope_changes() {
     table.set_known(None).expect("durable");
     assert_eq!(open().known(), None);
 }
+
+#[test]
+fn a_region_that_this_node_has_marked_too_is_not_the_primarys_alone() {
+    let dir = tempdir().expect("tempdir");
+    let mut table = open_dirty_set(dir.path(), "marks").expect("open");
+    let [before, after, theirs] = [0, 1, 2].map(|index| table.id(region("a", index)));
+    table.persist(&[before]).expect("durable");
+    table.persist_from_primary(&[before, after, theirs]).expect("durable");
+    table.persist(&[after]).expect("durable");
+    assert_eq!(Vec::from_iter(table.marked_by_primary()), [theirs]);
+}

@@ -97,7 +97,13 @@ fn hidden_mounts_of_the_target_neither_block_a_takeover_nor_hide_data_nor_stay_i
     pair.admit(false);
     pair.target.boot();
     let (generation, quarantine_as) = (generation(pair.generation), Some(generation(9)));
-    let follow = VolumeRequest::Follow { source: NodeId(0), generation, quarantine_as, full: true };
+    let follow = VolumeRequest::Follow {
+        source: NodeId(0),
+        generation,
+        quarantine_as,
+        full: true,
+        overwrites: havre_core::effect::OverwriteRight::Always,
+    };
     pair.target.ask_ok(follow);
     pair.in_sync();
     assert!(succeeds(0, &source, "mv dev moved; echo data >tmp/f; sync tmp/f ."));

@@ -46,6 +46,7 @@ impl Pair {
             generation,
             quarantine_as: Some(generation),
             full: false,
+            overwrites: havre_core::effect::OverwriteRight::Always,
         });
     }
 

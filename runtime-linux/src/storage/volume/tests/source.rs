@@ -27,6 +27,7 @@ fn start(node: &TestVolume) -> SourceDataPath {
         &node.settings,
         node.settings.open_dirty_set().expect("a log"),
         generation(1),
+        None,
         &waker,
     );
     made.unwrap_or_else(|(_, error)| panic!("{error}"))
@@ -44,7 +45,7 @@ fn a_stalled_target_stops_the_source_from_reading_ahead() {
     let waker = Arc::new(Waker::new().expect("a descriptor"));
     let settings = &pair.target.settings;
     let table = settings.open_dirty_set().expect("a log");
-    let target = TargetDataPath::start(settings, table, generation(1), &waker);
+    let target = TargetDataPath::start(settings, table, generation(1), None, &waker);
     let mut target = target.unwrap_or_else(|(_, error)| panic!("{error}"));
     let begun = Instant::now();
     while source.kept_bytes() < 1 << 18 {

@@ -7,7 +7,7 @@ use havre_core::{
     config::module::ReplicatedConfig,
     effect::{Outcome, VolumeEvent},
     generation::Generation,
-    replication::intent::DirtyRegionId,
+    replication::{intent::DirtyRegionId, record::FileTime},
 };
 use havre_replication::{
     files::{dirty_set::DirtySet, housekeeping},
@@ -34,8 +34,7 @@ impl VolumeThread {
     pub(super) fn leave(&mut self) {
         let served = !matches!(self.roles.role, DataPathRole::Idle);
         let was_source = matches!(self.roles.role, DataPathRole::Source(_));
-        let until = served.then(KnownCopyState::now);
-        self.become_idle();
+        let until = self.become_idle();
         self.labels.end();
         if let Some(until) = until {
             self.labels.outline(until);
@@ -60,15 +59,23 @@ impl VolumeThread {
         }
     }
 
-    /// Stops the current role and takes back its dirty set.
-    fn become_idle(&mut self) {
+    /// Stops the current role and takes back its dirty set. Returns when the role has ended.
+    fn become_idle(&mut self) -> Option<FileTime> {
+        let is_unsettled = match &self.roles.role {
+            DataPathRole::Idle => return None,
+            DataPathRole::Source(it) => it.out_of_band_writers.busy(),
+            DataPathRole::Target(it) => it.out_of_band_writers.busy(),
+        };
+        let until = Some(KnownCopyState::now());
+        self.watched_until = until.filter(|_| !is_unsettled);
         let (last_writes, table) = match std::mem::take(&mut self.roles.role) {
-            DataPathRole::Idle => return,
+            DataPathRole::Idle => return None,
             DataPathRole::Source(it) => (it.last_writes.clone(), it.end(&self.settings)),
             DataPathRole::Target(it) => (it.last_writes.clone(), it.end()),
         };
         self.labels.note_writes(&self.settings.rfs.directories, &last_writes);
         self.table = Some(table);
+        until
     }
 
     fn take_table(&mut self) -> Result<DirtySet, VolumeError> {
@@ -231,12 +238,20 @@ impl VolumeThread {
             Ok(foreign) => foreign.is_some(),
             Err(error) => return self.set_role(Err((table, error))),
         };
-        if let Err(error) = self.label_directories(&mut table, &bare, foreign) {
+        let noted = self.note_orderly_end(&mut table);
+        if let Err(error) = noted.and_then(|()| self.label_directories(&mut table, &bare, foreign))
+        {
             return self.set_role(Err((table, error)));
         }
         duty::before_serving(&self.settings, &mut table);
         self.hidden = bare.iter().flat_map(|it| HiddenMount::all_inside(&it.dir)).collect();
-        let made = SourceDataPath::start(&self.settings, table, generation, &self.waker);
+        let made = SourceDataPath::start(
+            &self.settings,
+            table,
+            generation,
+            self.watched_until,
+            &self.waker,
+        );
         if let Ok(source) = &made {
             let all = self.settings.rfs.directories.iter().zip(0..=u8::MAX);
             for (config, root) in all.filter(|(config, _)| !bare.contains(config)) {
@@ -275,8 +290,23 @@ impl VolumeThread {
         if let Err(error) = known {
             return self.set_role(Err((table, error)));
         }
-        let made = TargetDataPath::start(&self.settings, table, generation, &self.waker);
+        let made = TargetDataPath::start(
+            &self.settings,
+            table,
+            generation,
+            self.watched_until,
+            &self.waker,
+        );
         self.set_role(made.map(|target| DataPathRole::Target(Box::new(target))))
+    }
+
+    /// Limits the search for offline changes to the time since the last role. It would otherwise
+    /// find that role's own last writes, and the former primary could not rejoin.
+    fn note_orderly_end(&self, table: &mut DirtySet) -> Result<(), VolumeError> {
+        if let Some(until) = self.watched_until.filter(|_| table.known().is_none()) {
+            table.set_known(Some(KnownCopyState::of(&self.settings, until).encode()))?;
+        }
+        Ok(())
     }
 
     /// Labels the directories before a role starts, while nothing is mounted over them. If some

@@ -11,7 +11,7 @@ use anyhow::bail;
 use havre_core::{
     config::module::{ReplicatedConfig, ReplicatedKind},
     effect::{
-        Outcome, VolumeEvent,
+        Outcome, OverwriteRight, VolumeEvent,
         VolumeRequest::{self, Fence, Prepare},
     },
     generation::{Generation, Origin},
@@ -212,6 +212,7 @@ fn a_secondary_sets_its_own_files_aside_each_time_and_a_refused_primary_does_not
             generation: FIRST,
             quarantine_as: None,
             full: false,
+            overwrites: OverwriteRight::Always,
         };
         daemon.command(follow.clone()).await?;
         fs::remove_file(&site.place.dir)?;

@@ -11,7 +11,7 @@ use std::{
 
 use havre_core::{
     config::module::BarrierAcknowledgement,
-    effect::{VolumeEvent, VolumeRequest},
+    effect::{OverwriteRight, VolumeEvent, VolumeRequest},
     generation::{Generation, Origin},
     ids::NodeId,
     rng::Rng,
@@ -107,7 +107,13 @@ impl TestNode {
         self.close();
         while self.volume.as_mut().is_some_and(|(_, events)| events.try_recv().is_ok()) {}
         let (source, generation) = (NodeId(0), generation(number));
-        self.command(VolumeRequest::Follow { source, generation, quarantine_as, full: false });
+        self.command(VolumeRequest::Follow {
+            source,
+            generation,
+            quarantine_as,
+            full: false,
+            overwrites: OverwriteRight::Always,
+        });
     }
 
     /// Follows the source until the resync is complete, and returns the number of bytes that were
