@@ -156,9 +156,7 @@ impl<'p> DirectEngine<'p> {
     fn run(mut self) -> RunReport {
         self.trials = trial::VerdictTrials::of(self.plan);
         self.timely = timely::TimelyVerdict::of(self.plan);
-        // The table of unavoidable waits does not cover membership changes.
-        let mut abandonments = abandonment::Abandonments::of(self.plan)
-            .filter(|_| self.plan.setup.new_machines.is_none());
+        let mut abandonments = abandonment::Abandonments::of(self.plan);
         self.begin();
         while !self.ended && self.step() {
             self.check_verdict_timeliness();

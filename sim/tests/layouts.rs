@@ -61,6 +61,7 @@ fn scenarios_expose_the_other_planted_bugs_in_membership_changes() {
     let files = [
         (Mutant::LayoutHoldsNothing, "partition-between-two-witnesses"),
         (Mutant::LayoutKeepsOldData, "failover-after-the-vote"),
+        (Mutant::LayoutPartsLate, "secondary-dies-while-witness-moves"),
         (Mutant::LayoutRivalAccepted, "two-administrators"),
         (Mutant::LayoutTrustsAnyWitness, "partition-between-two-witnesses"),
     ];

@@ -68,9 +68,9 @@ pub(super) struct AskedVote {
     pub(super) layout: ClusterLayout,
 }
 
-/// The mirrors that part before this node agrees to replace their silent witness. Each becomes the
-/// last man standing, and so outlives a secondary that dies before the new witness is in use. They
-/// lose no protection, because no failover is possible without the witness.
+/// The mirrors that part before this node agrees to replace or move their silent witness. Each
+/// becomes the last man standing, and so outlives a secondary that dies before the change is in
+/// use. They lose no protection, because no failover is possible without the witness.
 #[derive(Debug, Clone)]
 pub(super) struct EarlyParting {
     mirrors: BTreeSet<ModuleId>,
@@ -96,7 +96,9 @@ impl Reconfiguration {
         if let Some(early) = &self.early_parting {
             return !survey.has_parted && now < early.begun + VOTE_LIMIT / 2;
         }
-        if layout.0.shares_member(&self.running.0, NodeId::WITNESS) {
+        let [old, new] = [&self.running, layout].map(|it| Some(&it.0.witness.as_ref()?.addr));
+        let stays = layout.0.shares_member(&self.running.0, NodeId::WITNESS) && old == new;
+        if stays || mutant::active(Mutant::LayoutPartsLate) {
             return false;
         }
         let statuses = self.affected(survey, layout).map(|it| &it.module.status);

@@ -20,6 +20,7 @@ use crate::{
     disk::DiskFaults,
     expect::{Condition, Property},
     net::HostId,
+    oracle::ObservedCluster,
     plan::{PlanAction, Policy, RunPlan},
 };
 
@@ -29,6 +30,8 @@ const OUTAGE_MAX: Duration = Duration::from_mins(12);
 const SETTLING: Duration = Duration::from_secs(8);
 /// An abandonment follows one in this many faults and changes of state.
 const RARITY: u64 = 16;
+/// During a membership change, one also follows one in this many events of any kind.
+const RARITY_IN_CHANGE: u64 = 64;
 const ABANDONMENTS_MAX: u32 = 6;
 
 pub(super) struct Abandonments {
@@ -70,13 +73,15 @@ impl Abandonments {
         self.try_heir(direct, is_occasion);
         self.has_formed = self.has_formed || direct.holds(Condition::InSync);
         let chance = Chance::new(direct.seed, DrawPurpose::Fault, direct.events);
-        let is_drawn = is_occasion && self.count < ABANDONMENTS_MAX && chance.below(0, RARITY) == 0;
+        let is_drawn = self.count < ABANDONMENTS_MAX
+            && (is_occasion && chance.below(0, RARITY) == 0
+                || !direct.roster.agrees() && chance.below(0, RARITY_IN_CHANGE) == 0);
         let is_last = direct.ended && !direct.control.settled;
         if !(self.has_formed && (is_drawn || is_last) && direct.oracle().violations().is_empty()) {
             return;
         }
         self.count += 1;
-        let victim = direct.plan.setup.daemons().get(chance.below(1, 5) as usize).copied();
+        let victim = direct.members().get(chance.below(1, 5) as usize).copied();
         let victim = victim.filter(|_| !is_last);
         if let Err(harm) = direct.copy_without_plan().comes_back(victim, None) {
             let death = victim.map(|it| format!("{it} dies and ")).unwrap_or_default();
@@ -128,7 +133,7 @@ impl DirectEngine<'_> {
         self.end_passing_faults();
         let (settled, limit) =
             (self.now + SETTLING + self.plan.setup.timeout * 2, self.now + OUTAGE_MAX);
-        let last_man = HostId::DATA.into_iter().find(|host| self.is_last_man(*host));
+        let last_man = self.plan.setup.mirror_nodes().find(|host| self.is_last_man(*host));
         self.advance(settled);
         loop {
             self.advance(self.now + Duration::from_secs(2));
@@ -144,7 +149,12 @@ impl DirectEngine<'_> {
                     && (last_man == Some(*host)
                         || !self.unavoidable_wait(*host).is_some_and(excuses))
             };
-            let Some(host) = HostId::DATA.into_iter().find(should_serve) else { return Ok(()) };
+            let mut holders = self
+                .plan
+                .setup
+                .mirror_nodes()
+                .filter(|it| self.roster.is_fixed() || self.module(*it).is_some());
+            let Some(host) = holders.find(should_serve) else { return Ok(()) };
             anyhow::ensure!(
                 self.now < limit,
                 "{host} is healthy and has all data, but no node serves: {}",

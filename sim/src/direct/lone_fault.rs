@@ -38,7 +38,7 @@ impl LoneFault {
             }
             _ => return None,
         };
-        direct.is_calmly_protected().then_some(fault)
+        (direct.roster.is_fixed() && direct.is_calmly_protected()).then_some(fault)
     }
 
     /// Returns the node that must take over if its peer dies now.

@@ -145,6 +145,17 @@ impl MachineRoster {
         &newest.expect("the roster has its founders").record.newest().0
     }
 
+    /// Returns the witness under the newest layout, if it has joined. A witness that has left the
+    /// address which `host` uses does not count, because a clone of it may still be there.
+    pub(super) fn witness_for(&self, host: HostId) -> Option<HostId> {
+        if self.is_fixed() {
+            return Some(HostId::W);
+        }
+        let used = address_of(&self.machines.get(&host)?.running, 0, NodeId::WITNESS)?;
+        let is_there = |it: &HostId| self.machines[it].only_address.iter().all(|it| it == used);
+        self.host_in(self.newest(), NodeId::WITNESS).filter(is_there)
+    }
+
     /// Returns whether a host is a member under the newest layout.
     pub(super) fn has(&self, host: HostId) -> bool {
         self.is_fixed() || self.machines.get(&host).is_some_and(|it| it.is_in(self.newest()))

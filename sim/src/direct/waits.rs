@@ -11,7 +11,7 @@ use havre_core::{
     generation::{CopyState, Relation, compare},
 };
 
-use super::{DirectEngine, machine::node_of};
+use super::DirectEngine;
 use crate::{
     disk::DiskFaults,
     expect::Condition,
@@ -86,8 +86,8 @@ impl DirectEngine<'_> {
     /// Returns whether a node acknowledges writes without its dead peer, and so needs no vote to
     /// continue.
     pub(super) fn is_last_man(&self, host: HostId) -> bool {
-        let (peer, last_ack) = (host.other(), self.oracle().ledger().last_ack());
-        !self.machines[peer.index()].powered
+        let last_ack = self.oracle().ledger().last_ack();
+        self.roster.peer_of(host).is_some_and(|it| !self.machines[it.index()].powered)
             && self.holds(Condition::PrimaryServes)
             && self.application_works(host)
             && self.module(host).is_some_and(|it| !it.peers[0].alive && !it.lineage.peer_in_sync)
@@ -97,21 +97,23 @@ impl DirectEngine<'_> {
     }
 
     pub(super) fn unavoidable_wait(&self, host: HostId) -> Option<UnavoidableWait> {
-        let peer = host.other();
+        let peer = self.roster.peer_of(host);
         let reaches =
             |protocol, other| self.is_sound(other) && self.net.connects(protocol, host, other);
         let hears = |from, to| (0..self.plan.setup.nets).any(|net| self.net.is_open(net, from, to));
-        let peer_votes = self.is_sound(peer) && hears(host, peer) && hears(peer, host);
-        if !peer_votes && !reaches(LinkProtocol::Udp, HostId::W) {
+        let peer_votes =
+            peer.is_some_and(|it| self.is_sound(it) && hears(host, it) && hears(it, host));
+        if !peer_votes
+            && !self.roster.witness_for(host).is_some_and(|it| reaches(LinkProtocol::Udp, it))
+        {
             return Some(UnavoidableWait::NoVote);
         }
-        if reaches(LinkProtocol::Tcp, peer) {
+        if peer.is_some_and(|it| reaches(LinkProtocol::Tcp, it)) {
             return None;
         }
-        let lineage = self.record(host)?.lineage;
+        let (id, lineage) = (self.roster.id_of(host)?, self.record(host)?.lineage);
         let is_left_out = self.witness_record().is_some_and(|record| {
-            !record.in_sync.contains(&node_of(host))
-                && record.generation.is_some_and(|it| !lineage.knows(it))
+            !record.in_sync.contains(&id) && record.generation.is_some_and(|it| !lineage.knows(it))
         });
         match lineage.copy {
             CopyState::Blank | CopyState::Inconsistent => Some(UnavoidableWait::Inconsistent),

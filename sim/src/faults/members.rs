@@ -79,6 +79,34 @@ pub(super) fn plan(seed: u64) -> RunPlan {
     with_ending(format!("members {seed}"), setup, steps, at, is_impatient)
 }
 
+/// Returns a plan with one change and no other fault. The oracle for unattended sites then lets
+/// members die at the steps of that change.
+pub(super) fn lone_change(name: String, setup: ClusterSetup, draw: &mut DrawSequence) -> RunPlan {
+    use MembersStep::{AddNode, Destroy, MoveWitness, Place, ReplaceNode, SetAddress, SetWitness};
+    let setup = ClusterSetup {
+        new_machines: Some(2),
+        modules: 1,
+        preferred: PreferredHost::Alone,
+        ..setup
+    };
+    let (proposer, member) =
+        (draw.pick(&[Primary, Secondary]), draw.pick(&[Primary, Secondary, CurrentWitness]));
+    let changes = match draw.between(0, 5) {
+        0 => vec![(proposer, SetWitness)],
+        1 => vec![(CurrentWitness, Destroy), (proposer, SetWitness)],
+        2 => vec![(proposer, SetAddress(member))],
+        3 => vec![(proposer, MoveWitness)],
+        4 => vec![(proposer, AddNode), (proposer, Place(Primary, Spare))],
+        _ => vec![(Secondary, Destroy), (Primary, ReplaceNode(Selector::Host(HostId::B)))],
+    };
+    let (mut steps, mut at) = (pair_steps(), FIRST_CHANGE_US);
+    for (who, step) in changes {
+        steps.push(timed(at, PlanAction::Members { who, step, also_removed: None }));
+        at += micros(setup.timeout) * 2 + 5_000_000;
+    }
+    with_ending(name, setup, steps, at, false)
+}
+
 /// Ends the faults at the time `at` or later, and adds the expectations.
 fn with_ending(
     name: String,

@@ -29,6 +29,8 @@ use crate::{
 
 /// The `maxloop_retry` of the shipped modules.
 const FIRST_PAUSE: Duration = Duration::from_secs(5);
+/// One in this many plans is a membership change.
+const CHANGE_RARITY: u64 = 8;
 const PROCESS: &str = "app";
 const ROUTER: &str = "router";
 
@@ -60,6 +62,9 @@ pub(super) fn plan(seed: u64) -> RunPlan {
     };
     let mut draw = DrawSequence { chance: Chance::new(seed, DrawPurpose::Plan, 10), number: 0 };
     let setup = setup(&mut draw);
+    if seed.is_multiple_of(CHANGE_RARITY) {
+        return super::members::lone_change(format!("unattended {seed}"), setup, &mut draw);
+    }
     let (mut steps, mut at) = (pair_steps(), FIRST_FAULT_US);
     for _ in 0..draw.between(1, 8) {
         let trouble = draw.pick(&[
