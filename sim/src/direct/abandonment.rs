@@ -93,11 +93,14 @@ impl Abandonments {
     fn try_heir(&mut self, direct: &mut DirectEngine<'_>, is_occasion: bool) {
         let heir = self.lone_fault.and_then(|it| it.heir(direct));
         let has_changed = std::mem::replace(&mut self.heir, heir) != heir;
-        if let Some(heir) = heir.filter(|_| is_occasion || has_changed)
-            && let Err(harm) = direct.copy_without_plan().comes_back(Some(heir.other()), Some(heir))
-        {
-            let text = format!("if {} dies before it has written alone, {harm}", heir.other());
-            direct.violated(Property::ComesBack, text);
+        let needs_death = self.lone_fault.is_some_and(LoneFault::needs_death);
+        if let Some(heir) = heir.filter(|_| is_occasion && needs_death || has_changed) {
+            let (peer, fate) = (heir.other(), if needs_death { "dies" } else { "is cut off" });
+            let victim = needs_death.then_some(peer);
+            if let Err(harm) = direct.copy_without_plan().comes_back(victim, Some(heir)) {
+                let text = format!("if {peer} {fate} before it has written alone, {harm}");
+                direct.violated(Property::ComesBack, text);
+            }
         }
         self.lone_fault.take_if(|_| has_changed && heir.is_none());
         if let Some((_, next)) = direct.queue.peek().filter(|(_, next)| direct.disturbs(next)) {

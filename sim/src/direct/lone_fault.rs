@@ -9,7 +9,11 @@ use std::time::Duration;
 use havre_core::effect::ModuleCommand;
 
 use super::{DirectEngine, event::SimulatedEvent, os::ApplicationState};
-use crate::{net::HostId, plan::PlanAction, time::SimTime};
+use crate::{
+    net::HostId,
+    plan::{PlanAction, Selector},
+    time::SimTime,
+};
 
 /// After this time without a write, a secondary has flushed everything and has recorded that.
 const IDLE_MIN: Duration = Duration::from_secs(8);
@@ -20,6 +24,7 @@ const REBOOT_MAX: Duration = Duration::from_mins(5);
 #[derive(Debug, Clone, Copy)]
 pub(super) enum LoneFault {
     Switchover { from: HostId },
+    ClientsLost { primary: HostId },
     IdlePowerCut { secondary: HostId, at: SimTime, next_tag: u64 },
 }
 
@@ -36,15 +41,27 @@ impl LoneFault {
             PlanAction::PowerCut { .. } if is_idle => {
                 Self::IdlePowerCut { secondary: primary.other(), at, next_tag: ledger.next_tag() }
             }
+            PlanAction::Cut {
+                from: Selector::Host(host),
+                to: Selector::All,
+                both: true,
+                net: Some(0),
+            } if host == primary => Self::ClientsLost { primary },
             _ => return None,
         };
         (direct.roster.is_fixed() && direct.is_calmly_protected()).then_some(fault)
     }
 
-    /// Returns the node that must take over if its peer dies now.
+    /// Returns whether the heir's peer must die before the heir takes over.
+    pub(super) const fn needs_death(self) -> bool {
+        !matches!(self, Self::ClientsLost { .. })
+    }
+
+    /// Returns the node that must be able to take over now.
     pub(super) fn heir(self, direct: &DirectEngine<'_>) -> Option<HostId> {
         let machine = |host: HostId| &direct.machines[host.index()];
         match self {
+            Self::ClientsLost { primary } => Some(primary.other()),
             Self::Switchover { from } => {
                 (machine(from.other()).os.app == ApplicationState::Starting).then_some(from)
             }
