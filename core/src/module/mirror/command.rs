@@ -346,7 +346,11 @@ impl Mirror {
             // The stop scripts may issue barriers (such as `fsync`). A barrier cannot complete
             // until the deferred generation is recorded.
             MirrorMode::Promoting { .. } if self.deferred.is_some() => {
-                Some(StoppingSecondary { link: self.need_generation(now), ends: None })
+                if !self.are_both_on_record() {
+                    self.need_generation(now);
+                }
+                self.peer_lost_at = now;
+                Some(StoppingSecondary { link: SecondaryProgress::PeerLost, ends: None })
             }
             MirrorMode::Stopping { parting, .. } => {
                 parting.map(|parting| StoppingSecondary { ends: None, ..parting })

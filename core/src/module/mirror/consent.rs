@@ -2,8 +2,8 @@
 //!
 //! A *claim* is the peer's request to begin a new generation of the data without this node. Before
 //! this node *consents*, it durably records that its own copy is outdated. The only exception is a
-//! node with a broken state disk in a cluster without a witness. In a switchover, the former
-//! primary first only *lends* the role, which is no consent to the generation.
+//! node with a broken state disk in a cluster without a witness. A node whose copy is current
+//! first only *lends* the role of primary, which is no consent to the generation.
 
 use super::{FollowingProgress, Mirror, MirrorAction, MirrorMode, MirrorRecordPurpose};
 use crate::{
@@ -33,10 +33,6 @@ impl Mirror {
         // This node may even be replicating that generation by now.
         let reached = summary.and_then(|b| b.lineage.current).map_or(0, |current| current.number);
         if claim.generation.number <= reached {
-            return;
-        }
-        // A switchover may need no new generation, so a late copy of its claim passes that test.
-        if claim.promote && self.mode.follows() && self.search.lent == Some(claim.generation) {
             return;
         }
         let is_confirmed = summary.is_some_and(|b| b.wanting || b.serving);
@@ -101,13 +97,15 @@ impl Mirror {
     /// takes the application back if the peer dies before it has written alone. To know that, it
     /// must [rejoin](super::rejoining) or ask the witness.
     fn may_lend(&self, claim: &Claim) -> bool {
-        claim.promote
-            && !claim.forced
-            && self.yields()
-            && !mutant::active(Mutant::RoleNotLent)
-            && (self.reach.witness
-                || self.settings.procedure_options.replicated && !self.hands_back)
-            && self.summary().is_some_and(|it| it.fitness.is_some())
+        let Some(peer) = self.summary().and_then(|it| it.fitness) else { return false };
+        let replicated = self.settings.procedure_options.replicated;
+        let is_useful = match self.yields() {
+            true => self.reach.witness || replicated && !self.hands_back,
+            // A switchover may need no new generation, so a late copy of its claim can get here.
+            false if self.mode.follows() => self.search.lent == Some(claim.generation),
+            false => replicated && peer.reaches_witness && self.are_both_on_record(),
+        };
+        is_useful && claim.promote && !claim.forced && !mutant::active(Mutant::RoleNotLent)
     }
 
     fn judge(&self, claim: &Claim) -> ClaimDecision {

@@ -40,7 +40,7 @@ impl Mirror {
             && before.iter().all(|change| matches!(change, RecordChange::Epoch(_)))
             && self.runner.record_writer.durable().lineage.copy.is_whole()
             // A restarted daemon may not have heard its peer yet.
-            && (self.peer_has_equal_copy() || self.is_reopening())
+            && (self.peer_has_equal_copy() || self.are_both_on_record() || self.is_reopening())
             && !mutant::active(Mutant::GenerationBegunEarly);
         self.deferred = defers.then_some(DeferredGeneration::Unneeded(generation));
         if defers { GenerationStart::Deferred } else { GenerationStart::AtOnce }
@@ -56,6 +56,14 @@ impl Mirror {
                 && compare(own, theirs) == Relation::Same
         };
         self.peer_is_available() && self.summary().is_some_and(|summary| is_equal(&summary.lineage))
+    }
+
+    /// Returns whether both copies are current, and the witness could tell either node so. The peer
+    /// may be stopped.
+    pub(super) fn are_both_on_record(&self) -> bool {
+        self.reach.witness
+            && self.restraint == Default::default()
+            && self.shared_generation().is_some()
     }
 
     /// Returns whether the peer can still take over. That requires that no write has been

@@ -35,7 +35,7 @@ const REJOIN_LIMIT: Duration = Duration::from_secs(5);
 
 impl Mirror {
     /// Returns the generation in which both copies are current, if no full resync is due.
-    fn shared_generation(&self) -> Option<Generation> {
+    pub(super) fn shared_generation(&self) -> Option<Generation> {
         let (own, peer) = (self.lineage(), self.summary().filter(|it| it.fitness.is_some())?);
         let are_current = [&own, &peer.lineage].into_iter().all(|it| {
             it.copy == CopyState::Consistent && it.peer_in_sync && it.current == own.current
