@@ -127,7 +127,8 @@ pub fn decide(view: &RoleFacts<'_>) -> Decision {
     if view.failover_off && !summary.started {
         return Wait(WaitReason::FailoverOff);
     }
-    let stuck = view.waited_too_long && summary.phase == Phase::NotReady;
+    // A peer that stays in a transition without asking for the lease has a script that hangs.
+    let stuck = view.waited_too_long && (summary.phase == Phase::NotReady || !summary.wanting);
     if view.promised || summary.wanting && !stuck || is_about_to_take_over(view, summary) {
         return Wait(WaitReason::PeerNotReady);
     }

@@ -35,7 +35,7 @@
       <!-- Probes the server to detect a hang. -->
       <custom ident="apache" when="both" exec="check_services" action="restart" interval="5"/>
     </check>
-    <user>
+    <user starttimeout="900">
       <var name="SERVICES" value="%SERVICES%"/>
       <var name="PORT" value="%PORT%"/>
     </user>

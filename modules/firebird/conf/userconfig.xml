@@ -33,7 +33,7 @@
       <!-- Probes the server to detect a hang. -->
       <custom ident="firebird" when="prim" exec="check_services" action="restart" interval="10"/>
     </check>
-    <user>
+    <user starttimeout="3600">
       <var name="SERVICES" value="%SERVICES%"/>
       <var name="ACCEPT_LOSS" value="%ACCEPT_LOSS%"/>
     </user>

@@ -28,7 +28,7 @@
       <!-- Restarts all services in order if one of them is not running, or if CHECK fails. -->
       <custom ident="services" when="prim" exec="check_services" action="restart" interval="5"/>
     </check>
-    <user>
+    <user starttimeout="3600">
       <var name="SERVICES" value="%SERVICES%"/>
       <var name="CHECK" value="%CHECK%"/>
     </user>

@@ -32,7 +32,7 @@
       <!-- Probes the server to detect a hang. -->
       <custom ident="answer" when="prim" exec="check_answer" action="restart" interval="5"/>
     </check>
-    <user>
+    <user starttimeout="3600">
       <var name="SITE" value="%SITE%"/>
       <var name="PORT" value="%PORT%"/>
       <var name="VIRTUAL_IP" value="%VIRTUAL_IP%"/>

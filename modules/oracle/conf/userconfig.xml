@@ -34,7 +34,7 @@
       <!-- Probes the server to detect a hang. -->
       <custom ident="oracle" when="prim" exec="check_oracle" action="restart" interval="10"/>
     </check>
-    <user>
+    <user starttimeout="3600">
       <var name="ORACLE_SID" value="%ORACLE_SID%"/>
       <var name="ACCEPT_LOSS" value="%ACCEPT_LOSS%"/>
     </user>

@@ -34,7 +34,7 @@
       <!-- Probes the server to detect a hang. -->
       <custom ident="answer" when="prim" exec="check_answer" action="restart" interval="5"/>
     </check>
-    <user>
+    <user starttimeout="3600">
       <var name="PGDATA" value="%PGDATA%"/>
       <var name="PGPORT" value="%PGPORT%"/>
       <var name="PGBIN" value="/usr/lib/postgresql/%VERSION%/bin"/>

@@ -38,7 +38,7 @@
       <!-- Probes the server to detect a hang. -->
       <custom ident="samba" when="prim" exec="check_services" action="restart" interval="5"/>
     </check>
-    <user>
+    <user starttimeout="3600">
       <var name="SERVICES" value="%SERVICES%"/>
       <var name="ACCEPT_LOSS" value="%ACCEPT_LOSS%"/>
       <var name="VIRTUAL_IP" value="%VIRTUAL_IP%"/>

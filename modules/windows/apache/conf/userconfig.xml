@@ -27,7 +27,7 @@
       <custom ident="services" when="both" exec="check_services.cmd" action="restart" interval="5"/>
       <custom ident="answer" when="both" exec="check_answer.ps1" action="restart" interval="10"/>
     </check>
-    <user>
+    <user starttimeout="900">
       <var name="SERVICES" value="%SERVICES%"/>
       <var name="PORT" value="%PORT%"/>
     </user>

@@ -10,7 +10,7 @@
     <check>
       <custom ident="services" when="both" exec="check_services.cmd" action="restart" interval="5"/>
     </check>
-    <user>
+    <user starttimeout="900">
       <var name="SERVICES" value="%SERVICES%"/>
     </user>
   </service>

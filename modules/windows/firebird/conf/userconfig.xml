@@ -28,7 +28,7 @@
       <custom ident="services" when="prim" exec="check_services.cmd" action="restart" interval="5"/>
       <custom ident="answer" when="prim" exec="check_answer.ps1" action="restart" interval="10"/>
     </check>
-    <user>
+    <user starttimeout="3600">
       <var name="SERVICES" value="%SERVICES%"/>
       <var name="DIRECTORIES" value="%DIRECTORY%"/>
       <var name="ACCEPT_LOSS" value="%ACCEPT_LOSS%"/>

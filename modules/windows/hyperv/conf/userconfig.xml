@@ -14,7 +14,7 @@
     <check>
       <custom ident="guest" when="prim" exec="check_guest.ps1" action="restart" interval="10"/>
     </check>
-    <user>
+    <user starttimeout="3600">
       <var name="VM_NAME" value="%VM_NAME%"/>
       <var name="DIRECTORIES" value="%DIRECTORY%"/>
     </user>

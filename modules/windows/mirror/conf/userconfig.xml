@@ -24,7 +24,7 @@
     <check>
       <custom ident="services" when="prim" exec="check_services.cmd" action="restart" interval="5"/>
     </check>
-    <user>
+    <user starttimeout="3600">
       <var name="SERVICES" value="%SERVICES%"/>
     </user>
   </service>

@@ -31,7 +31,7 @@
         <to addr="%VIRTUAL_IP%" port="%PORT%" interval="10" timeout="5"/>
       </tcp>
     </check>
-    <user>
+    <user starttimeout="3600">
       <var name="SERVICES" value="%SERVICES%"/>
       <var name="DIRECTORIES" value="%DIRECTORY%"/>
       <var name="ACCEPT_LOSS" value="%ACCEPT_LOSS%"/>
