@@ -85,6 +85,9 @@ pub struct Quorum {
     is_peer_outdated: bool,
     /// Whether there has been a sign of another primary since the witness's last grant.
     is_contested: bool,
+    /// Whether this node was the last man standing when it released the permission, and has heard
+    /// of no other party since.
+    was_last_man: bool,
     /// The earliest time at which this node may ask the witness. Until then, this node may be bound
     /// by an earlier promise not to take over.
     bound_until: Instant,
@@ -111,6 +114,7 @@ impl Quorum {
             peer_alive: false,
             is_peer_outdated: false,
             is_contested: false,
+            was_last_man: false,
             bound_until: now + hold,
             // Request numbers start at a random value, so that a late reply to an earlier run of
             // the daemon matches no new request. The value is halved so that the counter does not
@@ -138,9 +142,19 @@ impl Quorum {
 
     /// Returns the time at which the permission to run ends unless the lease is renewed.
     pub fn permitted_until(&self) -> Option<Instant> {
-        let is_last_man =
-            self.is_peer_outdated && !self.is_contested && !mutant::active(Mutant::LastManStops);
-        self.lease_until().filter(|_| !is_last_man)
+        self.lease_until().filter(|_| !self.is_last_man())
+    }
+
+    fn is_last_man(&self) -> bool {
+        self.is_peer_outdated && !self.is_contested && !mutant::active(Mutant::LastManStops)
+    }
+
+    /// Takes the permission back without a vote. The peer is still on record as outdated, which
+    /// also covers the new generation.
+    fn resume_as_last_man(&mut self, now: Instant, out: &mut Out<QuorumAction>) {
+        self.consented = self.consent.take().map(|it| it.generation);
+        self.acquired(now, out);
+        self.is_peer_outdated = true;
     }
 
     fn fence_at(&self) -> Option<Instant> {
@@ -182,7 +196,7 @@ impl Quorum {
 
     fn acquired(&mut self, now: Instant, out: &mut Out<QuorumAction>) {
         self.stage = QuorumStage::Held;
-        self.is_contested = false;
+        (self.is_contested, self.was_last_man) = (false, false);
         self.lease.begin(now);
         let recorded = self.lease.recorded();
         out.push(QuorumAction::Acquired { epoch: self.lease.epoch(), recorded });
@@ -313,6 +327,7 @@ impl Quorum {
             return;
         }
         let Some(sent) = self.lease.answered(reply.nonce) else { return };
+        self.was_last_man &= !matches!(self.stage, QuorumStage::Acquiring(_));
         match (reply.verdict, &mut self.stage) {
             (WitnessAnswer::Granted { epoch, generation, in_sync }, QuorumStage::Acquiring(_)) => {
                 self.lease.granted(epoch, sent, generation, &in_sync);
@@ -419,15 +434,18 @@ impl Machine for Quorum {
                 self.pursue(now, out);
             }
             QuorumInput::PeerOutdated(is_outdated) => {
-                self.is_peer_outdated = is_outdated && self.held()
+                self.is_peer_outdated = is_outdated && self.held();
+                self.was_last_man = false;
             }
             QuorumInput::Unbound => self.bound_until = now,
             QuorumInput::Release => {
+                self.was_last_man |= self.asks_witness() && self.is_last_man() && !self.peer_alive;
                 self.idle();
                 self.release(now, out);
             }
             QuorumInput::PeerAlive(alive) => {
                 self.peer_alive = alive;
+                self.was_last_man &= !alive;
                 self.pursue(now, out);
             }
             QuorumInput::PeerServing => {
@@ -453,6 +471,9 @@ impl Machine for Quorum {
         match &self.stage {
             QuorumStage::Acquiring(attempt) if now >= attempt.until => {
                 let refusal = attempt.refusal;
+                if self.was_last_man {
+                    return self.resume_as_last_man(now, out);
+                }
                 return self.refuse(now, refusal, out);
             }
             QuorumStage::Held if self.fence_at().is_some_and(|at| now >= at) => {

@@ -15,6 +15,7 @@ impl Quorum {
         is_new_witness: bool,
     ) {
         (self.config.kind, self.config.peer, self.consented) = (kind, peer, None);
+        self.was_last_man = false;
         if is_new_witness && self.held() {
             self.lease.change_witness(now);
         }

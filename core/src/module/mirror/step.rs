@@ -508,6 +508,13 @@ impl Mirror {
             }
             Goal::Stopped => {
                 let why = std::mem::replace(&mut self.runner.ending, StateReason::Stopped);
+                // An administrator who has stopped the last man standing may force its peer next.
+                if matches!(
+                    why,
+                    StateReason::StoppedBy(Actor::Administrator) | StateReason::StoppedByForce
+                ) {
+                    out.push(MirrorAction::Quorum(quorum::QuorumInput::PeerOutdated(false)));
+                }
                 self.transition(now, MirrorMode::Stopped, why, out);
             }
         }
