@@ -114,6 +114,8 @@ pub struct ModuleCall {
     pub services: Option<String>,
     /// The reason to show while the module waits. It is set only if `verb` is `Wait`.
     pub wait: Option<WaitReason>,
+    /// Whether the application has not worked since its start scripts ended.
+    pub is_start_in_vain: bool,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -516,7 +518,13 @@ impl Machine for Checks {
         }
         if self.restart_limit.retry(now) {
             let by = Actor::Retry;
-            let call = ModuleCall { verb: ModuleAction::Start, by, services: None, wait: None };
+            let call = ModuleCall {
+                verb: ModuleAction::Start,
+                by,
+                services: None,
+                wait: None,
+                is_start_in_vain: false,
+            };
             self.persist(now, Some(call), out);
         }
         self.reply_to_fulfilled(now, out);

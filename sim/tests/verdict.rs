@@ -265,3 +265,15 @@ fn a_pair_is_not_protected_until_a_failed_stop_has_succeeded() {
         }
     }
 }
+
+#[test]
+fn a_network_of_clients_that_is_dead_for_both_nodes_ends_the_protection() {
+    let mut w =
+        TestCluster::pair(ClusterSetup { nets: 2, replicated: false, ..mirror(Policy::None) });
+    w.play("cut = 'a | all', net = 0\n cut = 'b | all', net = 0");
+    w.run_ms(20_000);
+    assert_eq!(verdict(&w, &[A, B]).protection, Protection::Unprotected);
+    w.play("heal = 'all'");
+    w.run_ms(5_000);
+    assert_eq!(verdict(&w, &[A, B]).protection, Protection::Protected);
+}

@@ -121,6 +121,13 @@ impl Checker {
         self.running.is_some()
     }
 
+    /// Returns whether a part of the application is down, and has not been up since its start.
+    pub(super) fn has_never_come_up(&self) -> bool {
+        self.settings.class == CheckerClass::Prim
+            && self.state == ResourceState::Down
+            && self.running.as_ref().is_some_and(|it| !it.seen_up)
+    }
+
     pub fn switch(&mut self, now: Instant, on: bool, out: &mut Out<CheckerOutput>) {
         if on == self.runs() {
             return;

@@ -9,7 +9,9 @@
 use std::time::Duration;
 
 use super::{
-    Checks, ChecksOutput, ModuleCall, checker::DirectAction, failover::ModuleActivity,
+    Checks, ChecksOutput, ModuleCall,
+    checker::{Checker, DirectAction},
+    failover::ModuleActivity,
     restart_limit::RestartLimitOutcome,
 };
 use crate::{
@@ -107,18 +109,22 @@ impl Checks {
             rule: found.rule.unwrap_or_default(),
             resources: found.resources,
         });
+        let is_start_in_vain = found.origin == FailureOrigin::Application
+            && self.checkers.iter().any(Checker::has_never_come_up);
         let call = match verdict {
             RestartLimitOutcome::Go => ModuleCall {
                 verb: verb_of(found.action),
                 by: Actor::Detected(cause),
                 services: found.services,
                 wait,
+                is_start_in_vain,
             },
             RestartLimitOutcome::Exhausted => ModuleCall {
                 verb: ModuleAction::Stop,
                 by: Actor::MaxLoop(cause),
                 services: None,
                 wait: None,
+                is_start_in_vain,
             },
         };
         let retries = call.verb == ModuleAction::Stop && self.restart_limit.give_up(now);

@@ -33,6 +33,8 @@ const LASTING: Duration = Duration::from_secs(10);
 const OP_BIT: u64 = 1 << 45;
 pub(super) const CUT_OFF: &str = "no host on the network of the virtual IP replies, although \
     another node gets replies; check the network interface, its switch port and its VLAN";
+const ALL_SILENT: &str =
+    "no host on the network of the virtual IP replies; check the switch and its VLAN";
 
 /// Sends the probes of one module.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -108,10 +110,24 @@ impl ClientNetworkProbes {
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub(super) struct ReachComparison {
     pub(super) own: ClientReach,
+    /// How many probes in a row have got no reply.
+    silences: u32,
     cut_off_since: Option<Instant>,
 }
 
 impl ReachComparison {
+    pub(super) fn note(&mut self, own: ClientReach) {
+        self.silences =
+            if own == ClientReach::Silence { self.silences.saturating_add(1) } else { 0 };
+        self.own = own;
+    }
+
+    /// Describes a lasting silence for the verdict, even if no other node is better off.
+    pub(super) fn problem(&self) -> Option<String> {
+        let text = if self.seems_cut_off() { CUT_OFF } else { ALL_SILENT };
+        (PERIOD.saturating_mul(self.silences) >= LASTING).then(|| text.to_owned())
+    }
+
     pub(super) fn compare(&mut self, now: Instant, mut others: impl Iterator<Item = ClientReach>) {
         let is_worse = self.own == ClientReach::Silence
             && others.any(|it| it == ClientReach::Replies)

@@ -157,7 +157,7 @@ impl FarmModule {
 
     /// Takes effect with the next heartbeat of another member.
     pub fn note_client_reach(&mut self, reach: ClientReach) {
-        self.clients.own = reach;
+        self.clients.note(reach);
     }
 
     fn procedure_options(&self) -> FarmProcedureOptions {

@@ -64,7 +64,9 @@ fn weakness(member: &Member<'_>, judges: &[&Member<'_>]) -> Option<VerdictCause>
     let mut standings = standings.chain(standing(member, member));
     let node = member.name();
     match standings.find(|standing| *standing != MemberStanding::Sharing) {
-        None => member.defect(),
+        None => member.defect().or_else(|| {
+            Some(VerdictCause::Trouble { node, problem: member.status()?.problem.clone()? })
+        }),
         Some(MemberStanding::Silent) => Some(VerdictCause::Silent { node }),
         Some(MemberStanding::OtherConfiguration) => Some(VerdictCause::NotConfigured { node }),
         Some(MemberStanding::Draining) => Some(VerdictCause::Drained { node }),

@@ -142,7 +142,12 @@ fn weakness(primary: &Member<'_>, other: &Member<'_>) -> Option<VerdictCause> {
     if other.shown != SECONDARY && !trusted {
         return Some(catching_up(primary, other, stalled.into_iter().next()));
     }
-    if let Some(cause) = silent_witness([primary, other]) {
+    // A silent witness may only be a symptom of a broken network interface.
+    let unreachable = [other, primary].into_iter().find_map(|member| {
+        let problem = member.safeguards()?.address_problem.clone()?;
+        Some(VerdictCause::Trouble { node: member.name(), problem })
+    });
+    if let Some(cause) = unreachable.or_else(|| silent_witness([primary, other])) {
         return Some(cause);
     }
     if !in_sync(primary, other) && !trusted {
@@ -159,13 +164,8 @@ fn weakness(primary: &Member<'_>, other: &Member<'_>) -> Option<VerdictCause> {
     if own_report.or_else(heard).or_else(switched) == Some(false) {
         return Some(VerdictCause::FailoverOff { node });
     }
-    let problem =
-        |own: &MirrorSafeguards| own.address_problem.clone().or(own.dependency_problem.clone());
-    if let Some(problem) = other.safeguards().and_then(problem) {
+    if let Some(problem) = other.safeguards().and_then(|own| own.dependency_problem.clone()) {
         return Some(VerdictCause::Trouble { node, problem });
-    }
-    if let Some(problem) = primary.safeguards().and_then(|own| own.address_problem.clone()) {
-        return Some(VerdictCause::Trouble { node: primary.name(), problem });
     }
     primary.defect().or_else(|| other.defect())
 }

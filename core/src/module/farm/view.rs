@@ -88,7 +88,7 @@ impl FarmModule {
             lease_until: None,
             resync: None,
             quarantined_folders: Vec::new(),
-            problem: script::problem(self.runner.start_failed),
+            problem: script::problem(self.runner.start_failed).or_else(|| self.clients.problem()),
             peers: self.peers(),
             farm: Some(FarmStatus {
                 leader: self.view.leader.and_then(|slot| self.settings.node_at(slot)),

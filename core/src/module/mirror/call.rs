@@ -4,6 +4,7 @@
 use super::{Mirror, MirrorAction, MirrorMode, SecondaryProgress};
 use crate::{
     checks::{checker::RunningClasses, restart_limit::RetryStage},
+    effect::ScriptName,
     machine::Out,
     module::{
         runner::ModuleKind,
@@ -95,7 +96,12 @@ impl Mirror {
         out: &mut Out<MirrorAction>,
     ) {
         match request {
-            ChecksRequest::Called(call) => self.called(now, call, out),
+            ChecksRequest::Called(call) => {
+                if call.is_start_in_vain {
+                    self.takeover_failure.script = Some(ScriptName::StartPrim.file_name().into());
+                }
+                self.called(now, call, out);
+            }
             ChecksRequest::Held(reason) => self.hold(now, reason, out),
             ChecksRequest::Depends(reason) => self.dependency = reason,
             ChecksRequest::Failover(on) => {

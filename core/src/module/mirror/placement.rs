@@ -43,7 +43,7 @@ impl Mirror {
     }
 
     pub fn note_client_reach(&mut self, now: Instant, reach: ClientReach) {
-        self.clients.own = reach;
+        self.clients.note(reach);
         self.compare_client_reach(now);
     }
 

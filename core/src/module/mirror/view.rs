@@ -3,7 +3,7 @@
 use super::{FollowingProgress, Mirror, MirrorMode, SecondaryProgress};
 use crate::{
     generation::CopyState,
-    module::{client_network::CUT_OFF, script, sequence::Goal},
+    module::{script, sequence::Goal},
     quorum::policy::PolicyKind,
     status::{
         Arbiter, CommandStatus, MirrorSafeguards, ModuleStatus, PeerStatus, Phase, State,
@@ -194,7 +194,6 @@ impl Mirror {
     }
 
     fn safeguards(&self, now: Instant) -> MirrorSafeguards {
-        let cut_off = self.clients.is_cut_off(now).then(|| CUT_OFF.to_owned());
         MirrorSafeguards {
             arbiter: match self.settings.policy {
                 PolicyKind::None => Arbiter::Nobody,
@@ -211,7 +210,7 @@ impl Mirror {
             failover: self.settings.failover && !self.is_held(),
             peer_failover: self.summary().map(|summary| summary.failover),
             timeout: self.settings.timeout,
-            address_problem: self.no_address.clone().or(cut_off),
+            address_problem: self.no_address.clone().or_else(|| self.clients.problem()),
             // The module's checks fill in this field.
             dependency_problem: None,
             impediment: self.impediment(now),
