@@ -358,6 +358,7 @@ impl Node {
     fn update_neighbours(&mut self, now: Instant, out: &mut Out<Effect>) {
         let (mut updates, mut needs) = (Vec::new(), Vec::new());
         for (id, module) in &self.modules {
+            let (mut others, mut roles) = (Vec::new(), Vec::new());
             for name in module.neighbours() {
                 let of_name = |(_, setup): &(&ModuleId, &ModuleSetup)| setup.name == name;
                 let other = self.config.modules.iter().find(of_name);
@@ -365,9 +366,13 @@ impl Node {
                 if let Some((role, starts)) = self.modules.get(other).map(|it| it.readiness(module))
                 {
                     updates.push((*id, name.to_owned(), role, starts));
-                    needs.push((*other, module.need_as_dependent()));
+                    others.push(*other);
+                    roles.push(role);
                 }
             }
+            needs.extend(
+                others.into_iter().map(|it| (it, module.need_as_dependent().among(&roles))),
+            );
         }
         for (id, module) in &mut self.modules {
             let own = needs.iter().filter(|(of, _)| of == id).map(|(_, need)| *need);

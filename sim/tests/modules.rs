@@ -143,22 +143,33 @@ fn a_reinstalled_secondary_keeps_its_promise_not_to_take_over() {
     assert_eq!(w.status(B).module, MODULE);
 }
 
-/// Returns a pair whose first mirror depends on the mirror `m2`. Both run on node `a`.
-fn dependent_pair() -> TestCluster {
-    let mut setup = ClusterSetup { modules: 2, ..mirror(Policy::Lease) };
-    setup.restart_limit.on_start_failure = StartFailure::Stop;
-    setup.restart_limit.retry = Some(Duration::from_secs(5));
-    setup.checks.failover.handle_time = Duration::from_secs(2);
-    setup.checks.checkers.push(CheckerConfig {
-        ident: "m2".to_owned(),
+fn dependency_on(name: &str) -> CheckerConfig {
+    CheckerConfig {
+        ident: name.to_owned(),
         when: CheckerClass::Pre,
         action: CheckAction::Wait,
         shared: false,
         interval: Duration::from_secs(1),
         timeout: Duration::from_secs(1),
-        kind: CheckerKind::Module(ModuleChecker { name: "m2".to_owned(), to: None }),
-    });
-    let mut w = TestCluster::new(setup);
+        kind: CheckerKind::Module(ModuleChecker { name: name.to_owned(), to: None }),
+    }
+}
+
+fn dependent_setup(dependencies: &[&str]) -> ClusterSetup {
+    let mut setup = ClusterSetup { modules: 2, ..mirror(Policy::Lease) };
+    setup.restart_limit.on_start_failure = StartFailure::Stop;
+    setup.restart_limit.retry = Some(Duration::from_secs(5));
+    setup.checks.failover.handle_time = Duration::from_secs(2);
+    setup.checks.checkers.extend(dependencies.iter().map(|it| dependency_on(it)));
+    setup
+}
+
+/// Returns a pair whose first mirror depends on the mirror `m2`. Both run on node `a`.
+fn dependent_pair() -> TestCluster {
+    paired(TestCluster::new(dependent_setup(&["m2"])))
+}
+
+fn paired(mut w: TestCluster) -> TestCluster {
     w.play("expect = 'm2 a PRIM Ready, m2 b SECOND Ready', within = '15s'");
     w.become_pair();
     w
@@ -217,6 +228,39 @@ fn a_mirror_replicates_beside_its_dependency_and_runs_where_that_runs() {
         after = "1s", order = "a", module = "m2", do = "swap"
         after = "1s", order = "b", do = "start"
         expect = "b PRIM Ready, a SECOND Ready", within = "40s"
+        "#,
+    );
+}
+
+#[test]
+fn two_dependencies_on_different_nodes_are_brought_together() {
+    paired(TestCluster::new(ClusterSetup { modules: 3, ..dependent_setup(&["m2", "m3"]) })).play(
+        r#"
+        order = "a", module = "m3", do = "swap"
+        expect = "m3 b PRIM Ready, a idle", within = "10s"
+        expect = "m3 a PRIM Ready, a PRIM Ready", within = "30s"
+        hold = "a PRIM Ready", for = "40s"
+        "#,
+    );
+}
+
+#[test]
+fn a_chain_moves_to_the_only_node_where_its_last_module_can_run() {
+    let (mut w, module) = (TestCluster::new(dependent_setup(&["plain"])), ModuleId(3));
+    w.play("expect = 'm2 a PRIM Ready', within = '15s'");
+    for host in [A, B] {
+        let mut middle = plain(&w, 200);
+        middle.config.checks.checkers = vec![dependency_on("m2")];
+        w.install(host, module, middle);
+        w.run_ms(200);
+        w.ask(host, Command::Module { module, command: ModuleCommand::Start });
+    }
+    w.run_ms(10_000);
+    paired(w).play(
+        r#"
+        order = "a", do = "stop"
+        expect = "m2 b PRIM Ready, b ALONE Ready", within = "30s"
+        hold = "b ALONE Ready", for = "40s"
         "#,
     );
 }

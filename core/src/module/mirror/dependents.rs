@@ -12,6 +12,7 @@ use super::{
     placement::{DOUBTFUL_DELAY, comparison},
 };
 use crate::{
+    checks::NeighbourRole,
     event::{EventKind, ModuleAction},
     machine::Out,
     module::runner::ModuleKind,
@@ -21,6 +22,8 @@ use crate::{
 
 /// It outlasts a stop of both nodes, but ends before the peer retries with the shipped settings.
 const MOVE_DELAY: Duration = Duration::from_secs(2);
+/// It outlasts the failovers of several modules, and leaves time to switch them over one by one.
+const REUNION_DELAY: Duration = Duration::from_secs(15);
 
 /// Where a dependent mirror needs its dependency. Among several needs, the greatest wins, so two
 /// dependents never pull it back and forth.
@@ -41,12 +44,35 @@ pub enum DependentNeed {
     Anywhere,
     /// The dependent is down, but may yet start on the peer, or has failed on this node before.
     PerhapsThisNode,
+    /// The dependent is down because its dependencies run on different nodes.
+    EitherNode,
     ThisNode,
     Peer,
 }
 
+impl DependentNeed {
+    /// Adjusts the need to what all of the dependent's dependencies do on this node.
+    #[must_use]
+    pub fn among(self, dependencies: &[NeighbourRole]) -> Self {
+        let is_futile = dependencies.contains(&NeighbourRole::Follows { can_take_over: false });
+        match self {
+            Self::Peer => self,
+            _ if is_futile => Self::Anywhere,
+            Self::PerhapsThisNode if dependencies.contains(&NeighbourRole::Serves) => {
+                Self::EitherNode
+            }
+            _ => self,
+        }
+    }
+}
+
 impl Mirror {
+    /// In a chain, a mirror also passes on what its own dependents need.
     pub fn need_as_dependent(&self) -> DependentNeed {
+        self.own_need().max(self.need_of_dependents)
+    }
+
+    fn own_need(&self) -> DependentNeed {
         let Some(peer) = self.summary() else { return DependentNeed::Anywhere };
         let waits = self.dependency.clone().is_some_and(|it| self.mode == MirrorMode::Waiting(it));
         let is_stranded = waits
@@ -71,8 +97,11 @@ impl Mirror {
     /// Requests a switchover if a dependent needs it. The primary's heartbeats cause regular calls.
     pub(super) fn join_dependents(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
         let since = self.following.needed_since.take().unwrap_or(now);
+        // If both nodes asked at the same time, two dependencies would only exchange their places.
+        let turn = REUNION_DELAY * if self.settings.node < self.settings.peer { 1 } else { 2 };
         let delay = match self.need_of_dependents {
             DependentNeed::ThisNode => MOVE_DELAY,
+            DependentNeed::EitherNode => turn,
             DependentNeed::PerhapsThisNode => DOUBTFUL_DELAY,
             DependentNeed::Anywhere | DependentNeed::Peer => return,
         };
