@@ -6,7 +6,7 @@
 //! node could then take the application back.
 //!
 //! The modules leave one at a time. If the other node turns out to be unable to start applications,
-//! only one application is affected.
+//! only one application is affected, and its module is started again on the evacuated node.
 
 mod job;
 mod page;
@@ -126,22 +126,29 @@ impl NodeEvacuation {
         let here = self.watch(&self.client, name, self.timeout_seconds, stopped).await?;
         ensure!(stopped(&here), "{name} is still stopping: see `havre log -m {name}` there");
         let Departure::HandOver { to } = departure else { return Ok(()) };
-
-        let serves = |module: &ModuleStatus| has_reached(module, &[State::Alone]);
-        let ended = |module: &ModuleStatus| serves(module) || stopped(module);
-        let other = self.client.clone().on_node(&to);
-        let there = self.watch(&other, name, self.timeout_seconds, ended).await?;
-        if serves(&there) && there.failed_script.is_none() {
+        let Err(failure) = self.await_takeover(&to, name).await else {
             return (self.report)(&format!("{name}: runs on {to}\n"));
-        }
-        bail!(
-            "{name} does not run on {to}, where it is {} {}: {}\n  see why: havre -H {to} log -m \
-             {name}\n  to fail back, wait until the module is stopped on {to}, then run: havre -H \
-             {from} prim -m {name}",
+        };
+        let sequel = match self.client.give(name, ModuleCommand::Start, None).await {
+            Ok(_) => format!("{name} was started on {from} again, so that it can fail back"),
+            Err(error) => format!("{error}; to fail back, run: havre -H {from} start -m {name}"),
+        };
+        bail!("{failure:#}\n  see why: havre -H {to} log -m {name}\n  {sequel}")
+    }
+
+    async fn await_takeover(&self, to: &str, name: &str) -> Result<()> {
+        let serves = |module: &ModuleStatus| has_reached(module, &[State::Alone]);
+        let ended = |module: &ModuleStatus| serves(module) || has_reached(module, &[State::Stop]);
+        let other = self.client.clone().on_node(to);
+        let there = self.watch(&other, name, self.timeout_seconds, ended).await?;
+        ensure!(
+            serves(&there) && there.failed_script.is_none(),
+            "{name} does not run on {to}, where it is {} {}: {}",
             there.state,
             there.phase,
             there.problem.unwrap_or_else(|| there.reason.to_string())
-        )
+        );
+        Ok(())
     }
 
     async fn drain(&self, name: &str) -> Result<()> {
