@@ -268,8 +268,12 @@ fn a_pair_is_not_protected_until_a_failed_stop_has_succeeded() {
 
 #[test]
 fn a_network_of_clients_that_is_dead_for_both_nodes_ends_the_protection() {
-    let mut w =
-        TestCluster::pair(ClusterSetup { nets: 2, replicated: false, ..mirror(Policy::None) });
+    let mut w = TestCluster::pair(ClusterSetup {
+        nets: 2,
+        replicated: false,
+        unattended: true,
+        ..mirror(Policy::None)
+    });
     w.play("cut = 'a | all', net = 0\n cut = 'b | all', net = 0");
     w.run_ms(20_000);
     assert_eq!(verdict(&w, &[A, B]).protection, Protection::Unprotected);

@@ -141,7 +141,12 @@ impl Mirror {
             _ => return false,
         };
         let failback = Failback::new(then.clone(), now);
-        if !self.can_fail_back() {
+        // A peer that has given up too would only be outdated, because it stops before the resync.
+        let is_needless = *then == StopGoal::Stop
+            && link.is_none()
+            && self.are_both_on_record()
+            && self.peer.shown == Some((State::Wait, Phase::Transient));
+        if is_needless || !self.can_fail_back() {
             let owed = (start_failed || detected) && *then == StopGoal::Stop;
             self.failback = owed.then_some(failback);
             return false;
