@@ -448,10 +448,10 @@ impl Machine for Quorum {
                 self.was_last_man &= !alive;
                 self.pursue(now, out);
             }
-            QuorumInput::PeerServing => {
+            QuorumInput::PeerServing | QuorumInput::PeerCleaning => {
                 let bound = now + lengthened_by_drift(self.config.lease);
                 self.bound_until = self.bound_until.max(bound);
-                self.is_contested = true;
+                self.is_contested |= matches!(input, QuorumInput::PeerServing);
             }
             QuorumInput::Backed(sent) => {
                 let from_receipt = mutant::active(Mutant::BackingCountsFromHearing);

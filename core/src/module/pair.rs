@@ -365,7 +365,11 @@ impl MirrorModule {
             return;
         }
         if summary.serving {
-            let steps = self.send_to_quorum(now, quorum::QuorumInput::PeerServing);
+            let input = match self.mirror.may_have_been_forced(&summary) {
+                true => quorum::QuorumInput::PeerServing,
+                false => quorum::QuorumInput::PeerCleaning,
+            };
+            let steps = self.send_to_quorum(now, input);
             self.route(now, steps, out);
         }
         if let Some(echo) = echo.filter(|_| summary.backing) {

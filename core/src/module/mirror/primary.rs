@@ -24,6 +24,7 @@ use crate::{
     quorum,
     status::{Phase, State, StateReason, WaitReason},
     time::Instant,
+    wire::message::MirrorSummary,
 };
 
 /// How long barriers (such as `fsync`) on a stopping primary wait for a secondary that has already
@@ -339,6 +340,12 @@ impl Mirror {
             return self.fence_to(now, StopGoal::Yield, out);
         }
         self.stop_to(now, &StopGoal::Yield, true, out);
+    }
+
+    /// Returns whether a peer that counts as serving may really run the application.
+    pub fn may_have_been_forced(&self, peer: &MirrorSummary) -> bool {
+        let own = &self.runner.record_writer.durable().lineage;
+        peer.state != State::Wait || compare(own, &peer.lineage) != Relation::LocalNewer
     }
 
     /// Resolves a split brain after a heartbeat has shown that the peer is also primary. Under the
