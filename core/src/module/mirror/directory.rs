@@ -26,8 +26,7 @@ pub(super) enum DirectoryCheck {
     /// older copy, or are empty. The peer may overwrite their content, but any other use needs an
     /// administrator.
     Foreign(String),
-    /// The start failed early, so `prestart` did not run and the directories were not checked. The
-    /// text gives the reason.
+    /// The record could not be written, so the start must be repeated. The text gives the reason.
     Unreached(String),
 }
 

@@ -12,6 +12,7 @@ use crate::{
     event::{Actor, Cause, EventKind, ModuleAction},
     machine::Out,
     module::{client_network::CUT_OFF, procedure::StopGoal, runner::ModuleKind},
+    status::{Phase, State},
     time::Instant,
     wire::message::{ClientReach, ServingFitness},
 };
@@ -114,9 +115,16 @@ impl Mirror {
 
     /// Starts a switchover if a handicap has lasted. The peer's heartbeats cause regular calls.
     pub(super) fn move_if_handicapped(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
-        let may_move = self.mode == MirrorMode::Primary { link: SecondaryProgress::InSync }
-            && self.settings.failover
-            && self.summary().is_some_and(|it| it.failover);
+        let is_peer_ready = match self.mode {
+            MirrorMode::Primary { link: SecondaryProgress::InSync } => true,
+            // A full disk may keep this node from recording that the resync has ended.
+            MirrorMode::Primary { link: SecondaryProgress::CaughtUp } => {
+                self.reach.witness && self.peer.shown == Some((State::Second, Phase::Ready))
+            }
+            _ => false,
+        };
+        let may_move =
+            is_peer_ready && self.settings.failover && self.summary().is_some_and(|it| it.failover);
         let sure = self.handicap().filter(|_| may_move || self.is_about_to_yield());
         let delay = if sure.is_some() { HANDICAP_DELAY } else { DOUBTFUL_DELAY };
         let Some(handicap) = sure.or_else(|| self.grave_handicap().filter(|_| may_move)) else {

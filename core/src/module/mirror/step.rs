@@ -136,7 +136,8 @@ impl ModuleKind for Mirror {
                 return true;
             }
             (ProcedureStep::Record(_), outcome) => {
-                if self.starts() {
+                // The peer then no longer leaves the next attempt to this node.
+                if self.starts() || matches!(self.mode, MirrorMode::Promoting { .. }) {
                     self.directory = DirectoryCheck::Unreached(record_error(&outcome));
                 }
                 WaitReason::Volume(record_error(&outcome))
