@@ -390,7 +390,10 @@ impl Mirror {
             }
             _ => self.activity.waited >= stall,
         };
-        if self.peer.alive && self.peer.flow_is_down && (held || link != SecondaryProgress::InSync)
+        let is_late = held || self.activity.waited >= self.settings.storage.period;
+        if self.peer.alive
+            && self.peer.flow_is_down
+            && (is_late || link != SecondaryProgress::InSync)
         {
             let network = self.settings.flow_name.clone();
             return Some(Impediment::ReplicationNetworkDown { network });

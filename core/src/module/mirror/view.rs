@@ -116,7 +116,9 @@ impl Mirror {
         let sound = self.storage.is_proven()
             && self.proof.is_none()
             && self.deferred.is_none()
-            && self.idle_until.is_none();
+            && self.idle_until.is_none()
+            // Without a witness, a second primary yields only to one that is open.
+            && !(self.is_parted() && self.settings.policy == PolicyKind::Lease);
         self.mode.source_link().is_some_and(|link| sound || link == SecondaryProgress::InSync)
     }
 
