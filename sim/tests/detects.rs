@@ -186,6 +186,16 @@ fn random_plans_find_the_planted_bugs_that_only_leave_the_application_down() {
     assert!(missed.is_empty(), "not found within {SEEDS} seeds: {missed:?}");
 }
 
+/// These seeds have a full state disk, a peer that boots beside a last man standing, a primary that
+/// has parted, and a dead replication network.
+#[test]
+fn the_application_comes_back_after_rare_orders_of_faults() {
+    let recipe = PlanRecipe { subject: ClusterKind::Unattended, ..PlanRecipe::default() };
+    for seed in [1_761, 4_226, 5_931, 31_184, 10_525] {
+        assert_eq!(run(recipe, None, seed).violations, [], "seed {seed}");
+    }
+}
+
 /// With these seeds, a new PRIM's report to the witness is lost. The pair is then in sync, but the
 /// cluster must not call it "protected".
 #[test]

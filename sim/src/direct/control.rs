@@ -469,7 +469,8 @@ impl DirectEngine<'_> {
     /// starts the modules.
     fn calm(&mut self) {
         self.end_faults();
-        if self.plan.setup.unattended {
+        // Whoever changes the members sees the change through.
+        if self.plan.setup.unattended && self.roster.is_fixed() {
             return;
         }
         // Give the machines time to boot, and then restart each module that an administrator

@@ -33,7 +33,8 @@ impl LoneFault {
     pub(super) fn of(direct: &DirectEngine<'_>, event: &SimulatedEvent) -> Option<Self> {
         let SimulatedEvent::Step(index) = event else { return None };
         let (primary, ledger, at) = (direct.primary()?, direct.oracle().ledger(), direct.now);
-        let is_idle = !direct.client.on && at.since(ledger.last_ack()?.0) >= IDLE_MIN;
+        let is_idle = !direct.client.on
+            && at.since(ledger.last_ack()?.0).min(direct.steady_for()?) >= IDLE_MIN;
         let fault = match direct.plan.steps[*index].action {
             PlanAction::Command { command: ModuleCommand::Swap, .. } => {
                 Self::Switchover { from: primary }

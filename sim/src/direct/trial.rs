@@ -166,7 +166,10 @@ impl DirectEngine<'_> {
                     ..
                 }
         );
-        if deserved && !failed && verdict.protection != Protection::Protected {
+        // If the release of a lease was lost, the witness lags until that lease has expired.
+        let is_early = matches!(verdict.cause, VerdictCause::WitnessBehind { .. })
+            && self.steady_for() < Some(self.plan.setup.timeout * 2);
+        if deserved && !failed && !is_early && verdict.protection != Protection::Protected {
             let text = format!("a healed pair is not called protected: {:?}", verdict.cause);
             self.violated(Property::VerdictHolds, text);
         }
@@ -221,6 +224,14 @@ impl DirectEngine<'_> {
             && self.plan.setup.weather.loss_ppm == 0
             && self.is_fully_up()
             && self.is_called_protected()
+    }
+
+    /// Returns for how long the primary has been in its state.
+    pub(super) fn steady_for(&self) -> Option<Duration> {
+        let primary = self.primary()?;
+        Some(
+            self.machines[primary.index()].clock.local(self.now).since(self.module(primary)?.since),
+        )
     }
 
     fn every_link(&self, test: impl Fn(u8, HostId, HostId) -> bool) -> bool {
