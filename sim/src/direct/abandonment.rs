@@ -71,7 +71,9 @@ impl Abandonments {
         let is_occasion = std::mem::replace(&mut self.shown, shown) != shown
             || direct.queue.peek().is_some_and(|(_, next)| direct.disturbs(next));
         self.try_heir(direct, is_occasion);
-        self.has_formed = self.has_formed || direct.holds(Condition::InSync);
+        self.has_formed = self.has_formed
+            || direct.holds(Condition::InSync)
+                && direct.witness_record().is_some_and(|it| it.generation.is_some());
         let chance = Chance::new(direct.seed, DrawPurpose::Fault, direct.events);
         let is_drawn = self.count < ABANDONMENTS_MAX
             && (is_occasion && chance.below(0, RARITY) == 0

@@ -57,6 +57,8 @@ pub(super) struct SimulatedSystem {
     /// The number of times that the virtual IP was set. It distinguishes one assignment from the
     /// next.
     pub(super) address_sets: u32,
+    /// The last request to add the virtual IP, unless a removal has cancelled it.
+    pub(super) wanted_address: Option<OpId>,
     /// The deadline at which the watchdog process removes the virtual IP and stops the application.
     pub(super) watchdog: Option<Instant>,
     /// Whether a flush has failed since boot. A real node keeps this flag in `/run`, so a power cut
@@ -277,7 +279,15 @@ impl DirectEngine<'_> {
 
     /// Schedules an address request to take effect after a short delay.
     pub(super) fn address(&mut self, host: HostId, op: OpId, request: AddressRequest) {
-        let lasts = self.machines[host.index()].draw(200, 6_000);
+        let machine = &mut self.machines[host.index()];
+        match request {
+            AddressRequest::Add(_) | AddressRequest::Take(_) => {
+                machine.os.wanted_address = Some(op)
+            }
+            AddressRequest::Remove(_) => machine.os.wanted_address = None,
+            AddressRequest::Look(_) | AddressRequest::Announce(_) => {}
+        }
+        let lasts = machine.draw(200, 6_000);
         self.later(host, lasts, MachineInput::Address { op, request, tries: 0 });
     }
 
@@ -295,6 +305,11 @@ impl DirectEngine<'_> {
             return self.completed(host, op, Outcome::Failed(missing));
         }
         let outcome = match &request {
+            AddressRequest::Add(_) | AddressRequest::Take(_)
+                if self.machines[host.index()].os.wanted_address != Some(op) =>
+            {
+                Outcome::Failed("the address was removed meanwhile".into())
+            }
             AddressRequest::Add(_) | AddressRequest::Take(_)
                 if self.address_answers_elsewhere(host) =>
             {
