@@ -169,19 +169,14 @@ impl SourceDataPath {
                 let files = FileSource::new(places.clone(), table);
                 let mut state = SourceDriverState::new(machine);
                 state.meter.counters = havre_runtime::volume::traffic::of(settings.module);
+                let writers = ForeignWriters::begin(settings, &places, waker, role, watched_until);
                 Ok(Self {
                     state,
                     copying: ItemCopying::new(places.clone(), files.history.counter(), waker),
                     files,
                     offline_scan,
                     admissions: Vec::new(),
-                    out_of_band_writers: ForeignWriters::begin(
-                        settings,
-                        &places,
-                        waker,
-                        role,
-                        watched_until,
-                    ),
+                    out_of_band_writers: writers,
                     verification: SourceVerification::new(verification::setup(
                         settings, &places, waker,
                     )),

@@ -161,13 +161,8 @@ impl TargetDataPath {
         let mut state = TargetDriverState::new(ReplicationTarget::new(config, clock::now()));
         let setup = verification::setup(settings, applier.places(), waker);
         state.reports.events = repair.unwrap_or_default();
-        let writers = ForeignWriters::begin(
-            settings,
-            applier.places(),
-            waker,
-            WatchedRole::Target,
-            watched_until,
-        );
+        let role = WatchedRole::Target;
+        let writers = ForeignWriters::begin(settings, applier.places(), waker, role, watched_until);
         Ok(Self {
             state,
             offline_scan,

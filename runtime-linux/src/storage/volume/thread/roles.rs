@@ -61,13 +61,13 @@ impl VolumeThread {
 
     /// Stops the current role and takes back its dirty set. Returns when the role has ended.
     fn become_idle(&mut self) -> Option<FileTime> {
-        let is_unsettled = match &self.roles.role {
+        let may_be_written = match &self.roles.role {
             DataPathRole::Idle => return None,
             DataPathRole::Source(it) => it.out_of_band_writers.busy(),
             DataPathRole::Target(it) => it.out_of_band_writers.busy(),
         };
         let until = Some(KnownCopyState::now());
-        self.watched_until = until.filter(|_| !is_unsettled);
+        self.watched_until = until.filter(|_| !may_be_written);
         let (last_writes, table) = match std::mem::take(&mut self.roles.role) {
             DataPathRole::Idle => return None,
             DataPathRole::Source(it) => (it.last_writes.clone(), it.end(&self.settings)),
