@@ -175,11 +175,20 @@ pub(super) fn remove(point: &Path) -> io::Result<()> {
     Ok(unmount(&place, UnmountFlags::DETACH)?)
 }
 
-pub(super) fn clone(mount: OwnedFd) -> io::Result<OwnedFd> {
-    let flags = OpenTreeFlags::OPEN_TREE_CLONE
+fn clone(mount: OwnedFd) -> io::Result<OwnedFd> {
+    clone_with(mount, OpenTreeFlags::AT_RECURSIVE)
+}
+
+/// Clones one mount. A recursive clone would include a mount that has just been put on top of it.
+pub(super) fn clone_alone(mount: OwnedFd) -> io::Result<OwnedFd> {
+    clone_with(mount, OpenTreeFlags::empty())
+}
+
+fn clone_with(mount: OwnedFd, flags: OpenTreeFlags) -> io::Result<OwnedFd> {
+    let flags = flags
+        | OpenTreeFlags::OPEN_TREE_CLONE
         | OpenTreeFlags::OPEN_TREE_CLOEXEC
-        | OpenTreeFlags::AT_EMPTY_PATH
-        | OpenTreeFlags::AT_RECURSIVE;
+        | OpenTreeFlags::AT_EMPTY_PATH;
     let tree = open_tree(mount, c"", flags)?;
     // Unmounting the clone must not propagate to the original.
     restrict(tree.as_fd(), StatVfsMountFlags::empty(), MountPropagationFlags::PRIVATE)?;

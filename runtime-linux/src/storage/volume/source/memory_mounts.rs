@@ -46,7 +46,7 @@ impl SecondPoints {
             if mount_of(&top)? != mount.id {
                 return Err(io::Error::other("another mount hides them"));
             }
-            let tree = system_mounts::clone(top)?;
+            let tree = system_mounts::clone_alone(top)?;
             fs::DirBuilder::new().recursive(true).mode(0o700).create(&place)?;
             system_mounts::attach(tree, &place)?;
             self.0.insert(place.clone());

@@ -52,6 +52,21 @@ fn the_files_of_a_tmpfs_at_a_replicated_place_outlive_a_stop() {
 }
 
 #[test]
+fn the_clone_of_a_tmpfs_lacks_a_mount_that_has_covered_it_since_its_lookup() {
+    use crate::storage::volume::system_mounts::{attach, clone_alone};
+    need::root();
+    let directory = tempdir().expect("tempdir");
+    let run = |script| succeeds(0, directory.path(), script);
+    assert!(run("mkdir m second; mount -t tmpfs t m; touch m/lower"));
+    let lower = crate::fuse::look_up(&directory.path().join("m")).expect("it is mounted");
+    assert!(run("mount -t tmpfs t m"));
+    attach(clone_alone(lower).expect("a clone"), &directory.path().join("second"))
+        .expect("a mount");
+    let is_visible = run("test -e second/lower");
+    assert!(run("umount -l second; umount -l m; umount -l m") && is_visible);
+}
+
+#[test]
 fn the_files_of_such_a_tmpfs_outlive_the_daemon_unless_their_owner_has_unmounted_it() {
     need::root();
     let name = format!("kept-{}", std::process::id());
