@@ -2,7 +2,7 @@
 //!
 //! The parser's schema table is the source for the reference pages and XML schemas of the two
 //! configuration files. The definition of the command line is the source for the command reference
-//! and the manual pages.
+//! and the manual pages. The page of messages quotes the string literals of the source code.
 
 use std::{fmt::Write as _, fs, path::Path};
 
@@ -12,6 +12,8 @@ use havre_core::config::schema::{
     AttributePresence, AttributeSpec, CLUSTER, ElementOccurrence, ElementSpec, SAFE, SettingSupport,
 };
 
+mod literals;
+mod messages;
 mod xsd;
 
 const REFERENCE: &str = "docs/user/reference";
@@ -68,6 +70,7 @@ fn documents() -> Result<Vec<(String, String)>> {
         ("userconfig.xsd", xsd::schema(&SAFE)),
         ("cluster.xsd", xsd::schema(&CLUSTER)),
         ("commands.md", commands::reference()),
+        ("messages.md", messages::page(&crate::root())?),
         ("openapi.json", havre_console::openapi()),
     ];
     let pages = pages.into_iter().map(|(name, text)| (format!("{REFERENCE}/{name}"), text));
