@@ -31,7 +31,8 @@ const USAGE: &str = "usage: cargo xtask COMMAND
   ci             run every automatic check except the tests; changes nothing
   fix            format, apply clippy's corrections and regenerate the documents
   tidy           check sizes, dependencies between crates and modules, bans, retired words,
-                 machine-specific paths and tests that skip silently
+                 machine-specific paths, tests that skip silently, and the documents' links and
+                 word budgets
   advisories     check the dependencies against the RustSec advisory database; fails if the
                  database cannot be downloaded, whereas `ci` only says so
   soak [tests [PART_OF_NAME] | sim [BUDGET]]

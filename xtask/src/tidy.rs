@@ -12,6 +12,8 @@ use std::{
 use anyhow::{Context, Result, bail};
 
 mod arrows;
+mod budgets;
+mod links;
 mod manifests;
 mod names;
 mod prerequisites;
@@ -44,6 +46,8 @@ pub(crate) fn run(root: &Path) -> Result<()> {
     findings.extend(manifests::dependencies_explained(&files)?);
     findings.extend(manifests::core_bans(&files));
     findings.extend(manifests::unlisted_pages(&files));
+    findings.extend(budgets::exceeded(&files));
+    findings.extend(links::broken(&files));
     findings.extend(names::types(&files));
     findings.extend(names::map(&files));
     if findings.is_empty() {
