@@ -22,11 +22,12 @@ macro_rules! manual {
 /// The pages of `docs/user` that concern the console's users. A link to any other page becomes
 /// plain text.
 const PAGES: &[(&str, &str)] = &manual! {
-    "console" "verdict" "graphs" "logs" "settings" "alarms" "accounts" "setup" "troubleshooting"
-    "how-it-works" "guarantees" "copies" "verify" "differences" "disks" "checkers" "farms"
-    "networks" "load-balancers" "measuring" "limits" "api" "updates" "removal" "witness"
-    "operations/everyday" "operations/patching" "operations/backup" "operations/replacing"
-    "drill" "whatif" "operations/ports" "operations/support"
+    "verdict" "operations/everyday" "operations/patching" "operations/failure" "alarms" "drill"
+    "operations/backup" "operations/replacing" "updates" "troubleshooting" "operations/support"
+    "how-it-works" "setup" "witness" "removal" "console" "settings" "accounts" "receivers" "graphs"
+    "logs" "api" "guarantees" "copies" "verify" "differences" "disks" "measuring"
+    "operations/ports" "networks" "farms" "load-balancers" "checkers" "whatif" "windows/disks"
+    "windows/differences" "special-cases" "reference/messages" "limits"
 };
 
 /// Renders the link to a page of the manual, such as `logs#history`. It opens a new tab, so that
