@@ -17,6 +17,7 @@ import sys
 import tempfile
 import time
 from pathlib import Path
+from typing import Any
 
 MANUAL = Path(__file__).resolve().parent.parent / "docs/user"
 WIDTH = 1000
@@ -27,31 +28,33 @@ CHROMIUM = """exec chromium --headless --no-sandbox --remote-debugging-pipe --di
     --host-resolver-rules='MAP * ~NOTFOUND, EXCLUDE 127.0.0.1' --ignore-certificate-errors \
     --disable-lcd-text --hide-scrollbars --no-startup-window --lang=en-GB --user-data-dir="$0" \
     3<&0 4>&1 </dev/null >/dev/null 2>&1"""
-PIPES = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
+PIPES: dict[str, Any] = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
 
 
 class Browser:
     """One tab of a headless Chromium, which shows the console at `url`."""
 
-    def __init__(self, process, url):
-        self.process, self.url, self.session = process, url, {}
+    def __init__(self, process: subprocess.Popen[str], url: str) -> None:
+        assert process.stdin and process.stdout, "Chromium was started with pipes"
+        self.requests, self.replies, self.url = process.stdin, process.stdout, url
+        self.session: dict[str, Any] = {}
         target = self.call("Target.createTarget", url="about:blank")
         self.session = self.call("Target.attachToTarget", flatten=True, **target)
         size = {"width": WIDTH, "height": HEIGHT_MAX, "deviceScaleFactor": 1, "mobile": False}
         self.call("Emulation.setDeviceMetricsOverride", **size)
 
-    def call(self, method, **params):
+    def call(self, method: str, **params: object) -> dict[str, Any]:
         request = {"id": 1, "method": method, "params": params, **self.session}
-        print(json.dumps(request), end="\0", file=self.process.stdin, flush=True)
+        print(json.dumps(request), end="\0", file=self.requests, flush=True)
         while True:
-            reply = json.loads("".join(iter(lambda: self.process.stdout.read(1) or "\0", "\0")))
+            reply = json.loads("".join(iter(lambda: self.replies.read(1) or "\0", "\0")))
             if "id" in reply:
-                return reply.get("result", {})
+                return dict(reply.get("result", {}))
 
-    def evaluate(self, script):
+    def evaluate(self, script: str) -> Any:
         return self.call("Runtime.evaluate", expression=script).get("result", {}).get("value")
 
-    def wait_for(self, text):
+    def wait_for(self, text: str) -> None:
         deadline = time.monotonic() + WAIT_SECONDS_MAX
         script = "document.readyState == 'complete' && document.body.innerText"
         while text not in (shown := self.evaluate(script) or ""):
@@ -59,11 +62,11 @@ class Browser:
                 sys.exit(f"the page lacks {text!r}:\n{shown}")
             time.sleep(0.2)
 
-    def open(self, path, text):
+    def open(self, path: str, text: str) -> None:
         self.call("Page.navigate", url=self.url + path)
         self.wait_for(text)
 
-    def save(self, name, path, text="live from", height_max=900):
+    def save(self, name: str, path: str, text: str = "live from", height_max: int = 900) -> None:
         """Saves the page at `path` once it shows `text`, down to the last card that fits."""
         self.open(path, text)
         height = self.evaluate(
@@ -72,11 +75,20 @@ class Browser:
         )
         clip = {"x": 0, "y": 0, "width": WIDTH, "height": int(height or height_max), "scale": 1}
         image = base64.b64decode(self.call("Page.captureScreenshot", clip=clip)["data"])
-        shrink = ["pngquant", "--strip", "--nofs", "--force", "--output", MANUAL / name, "64", "-"]
+        output = str(MANUAL / name)
+        shrink = ["pngquant", "--strip", "--nofs", "--force", "--output", output, "64", "-"]
         subprocess.run(shrink, input=image, check=True)
 
 
-def tour(demo, chromium, folder):
+def find(pattern: str, printed: str) -> str:
+    """Returns the first group of `pattern` in the demo's output."""
+    if not (match := re.search(pattern, printed)):
+        sys.exit(f"the demo's output lacks {pattern!r}:\n{printed}")
+    return match[1]
+
+
+def tour(demo: subprocess.Popen[str], chromium: subprocess.Popen[str], folder: str) -> None:
+    assert demo.stdout, "the demo was started with pipes"
     printed = ""
     for line in demo.stdout:
         printed += line
@@ -84,16 +96,16 @@ def tour(demo, chromium, folder):
             break
     else:
         sys.exit(f"the demo has failed:\n{printed}")
-    node2 = re.search(r"node2: (nsenter .* --state-dir \S+)", printed)[1]
+    node2 = find(r"node2: (nsenter .* --state-dir \S+)", printed)
 
-    def havre(words):
+    def havre(words: str) -> None:
         subprocess.run(f"{node2} {words}".split(), stdin=subprocess.DEVNULL, check=True)
 
-    def switch_power_of_node1():
+    def switch_power_of_node1() -> None:
         print(1, file=demo.stdin, flush=True)
 
-    browser = Browser(chromium, re.search(r"node2: (https:\S+)", printed)[1])
-    password = json.dumps(re.search(r"password: (\S+)", printed)[1])
+    browser = Browser(chromium, find(r"node2: (https:\S+)", printed))
+    password = json.dumps(find(r"password: (\S+)", printed))
     browser.open("/signin", "Password")
     browser.evaluate(
         "const form = document.querySelector('form.card'); form.elements.name.value = 'admin';"
@@ -129,7 +141,7 @@ def tour(demo, chromium, folder):
     browser.save("images/drill.png", f"{module}/drill")
 
 
-def main():
+def main() -> None:
     if len(sys.argv) != 2:
         sys.exit(__doc__)
     # Both programs end when their standard input is closed.
