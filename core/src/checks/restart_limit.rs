@@ -25,9 +25,10 @@ use crate::{
 
 /// The delay before an automatic start doubles up to this value.
 const RETRY_PAUSE_MAX: Duration = Duration::from_mins(10);
-/// A node that has given up rejoins early, as secondary, if its peer has served for this long. An
-/// application that fails sooner on both nodes gets the whole delay.
-const REJOIN_DELAY: Duration = Duration::from_secs(30);
+/// A node that has given up rejoins early, as secondary, if its peer has served for this long. The
+/// time doubles with each retry, to slow down an application that soon fails on both nodes.
+const REJOIN_DELAY: Duration = Duration::from_secs(1);
+const REJOIN_DOUBLINGS_MAX: u32 = 5;
 
 /// The state of the module, as far as its automatic start depends on it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, serde::Serialize, serde::Deserialize)]
@@ -215,7 +216,8 @@ impl RestartLimit {
             RetryStage::Changing | RetryStage::HasRole => None,
             RetryStage::Stopped => self.retry_at.map(|at| at.max(self.stage_since)),
             RetryStage::Replaced => {
-                self.retry_at.map(|at| at.clamp(self.stage_since, self.stage_since + REJOIN_DELAY))
+                let delay = REJOIN_DELAY * (1 << self.retries.min(REJOIN_DOUBLINGS_MAX));
+                self.retry_at.map(|at| at.clamp(self.stage_since, self.stage_since + delay))
             }
         }
     }
@@ -392,7 +394,7 @@ mod tests {
         assert!(restart_limit.retry(at(7)));
         assert_eq!(restart_limit.deadline(), Some(at(17)), "the start may not take effect");
         restart_limit.enter(at(8), RetryStage::Replaced);
-        assert_eq!(restart_limit.deadline(), Some(at(8) + REJOIN_DELAY));
+        assert_eq!(restart_limit.deadline(), Some(at(8) + REJOIN_DELAY * 2));
         assert!(!fresh(None).give_up(at(0)));
     }
 
