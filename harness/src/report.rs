@@ -11,6 +11,10 @@ use std::{
 
 use crate::options::HarnessOptions;
 
+/// The summary names up to this many tests that took at least [`NOTABLE`].
+const SLOWEST_MAX: usize = 20;
+const NOTABLE: Duration = Duration::from_secs(5);
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum TestStatus {
     Passed,
@@ -52,6 +56,7 @@ pub(crate) fn print_summary(
     if options.show_output {
         print_outputs("successes", &passed);
     }
+    print_slowest(tests);
     print_reasons(tests);
     print_outputs("failures", &failed);
     println!(
@@ -64,6 +69,17 @@ pub(crate) fn print_summary(
         duration.as_secs_f64(),
     );
     failed.is_empty()
+}
+
+fn print_slowest(tests: &[FinishedTest]) {
+    let mut slow = Vec::from_iter(tests.iter().filter(|test| test.duration >= NOTABLE));
+    slow.sort_by_key(|test| std::cmp::Reverse(test.duration));
+    if !slow.is_empty() {
+        println!("\nslowest tests:");
+    }
+    for test in slow.into_iter().take(SLOWEST_MAX) {
+        println!("{:>5} s  {}", test.duration.as_secs(), test.name);
+    }
 }
 
 /// Prints the number of tests for each missing prerequisite, so that the user sees what to install.
