@@ -55,7 +55,7 @@ pub enum StoreError {
     )]
     InUse(PathBuf),
     #[error(
-        "{}: the record is damaged; restore it from a backup, or delete it and copy the data \
+        "{}: the record is damaged; delete it and copy the data \
          from the other node",
         .0.display()
     )]
