@@ -1,4 +1,4 @@
-# Tests that need a real Windows: see docs/user/windows/selftest.md.
+# Tests that need a real Windows: see docs/internals/testing.md.
 name: windows
 on: [push, pull_request, workflow_dispatch]
 permissions:
