@@ -122,7 +122,8 @@ impl DirectEngine<'_> {
                 trials.check_at = Some(self.now + CHECK_PERIOD);
             }
             let protected = verdict.protection == Protection::Protected;
-            let guests = self.machines.iter().filter(|machine| machine.os.has_guest).count();
+            let has_guest = |host: &&HostId| self.machines[host.index()].os.has_guest;
+            let guests = self.members().iter().filter(has_guest).count();
             if protected && guests > 1 && self.plan.setup.farm.is_none() {
                 let text = "called protected, but a guest would still run on the former primary";
                 self.violated(Property::VerdictHolds, text.to_owned());

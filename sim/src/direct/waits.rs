@@ -103,9 +103,10 @@ impl DirectEngine<'_> {
         let hears = |from, to| (0..self.plan.setup.nets).any(|net| self.net.is_open(net, from, to));
         let peer_votes =
             peer.is_some_and(|it| self.is_sound(it) && hears(host, it) && hears(it, host));
-        if !peer_votes
-            && !self.roster.witness_for(host).is_some_and(|it| reaches(LinkProtocol::Udp, it))
-        {
+        // A new witness without a record looks like one that has lost its disk.
+        let witness_votes = self.witness_record().is_some_and(|it| it.generation.is_some())
+            && self.roster.witness_for(host).is_some_and(|it| reaches(LinkProtocol::Udp, it));
+        if !peer_votes && !witness_votes {
             return Some(UnavoidableWait::NoVote);
         }
         if peer.is_some_and(|it| reaches(LinkProtocol::Tcp, it)) {
