@@ -33,7 +33,7 @@ mod volume;
 
 pub use self::precopy::{PrecopyProgress, PrecopyRequest};
 pub use command::{ModuleCommand, RestartLimitCommand};
-pub use layout::{LayoutSwitch, ModuleSetup, NodeRestraint};
+pub use layout::{LayoutSwitch, ModuleSetup, NodeRestraint, WitnessChange};
 pub use script::{ScriptAction, ScriptCall, ScriptEnd, ScriptName};
 pub use volume::{OverwriteRight, SourceActivity, StorageProbe, VolumeEvent, VolumeRequest};
 

@@ -48,6 +48,7 @@ use crate::{
     wire::message::{WitnessAnswer, WitnessReply, WitnessRequest, WitnessVerb},
 };
 
+pub use self::succession::{NextWitness, WitnessTenure};
 pub use self::vocabulary::{
     QuorumAction, QuorumInput, QuorumRefusal, QuorumSettings, RecordedGeneration,
 };
@@ -63,6 +64,8 @@ enum QuorumStage {
 #[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
 struct Attempt {
     forced: bool,
+    /// Whether the request must be forced, because an inheriting witness has no record.
+    inherits: bool,
     history: Vec<Generation>,
     began: Instant,
     until: Instant,
@@ -76,6 +79,7 @@ pub struct Quorum {
     incarnation: Incarnation,
     stage: QuorumStage,
     lease: Lease,
+    tenure: WitnessTenure,
     consent: Option<ConsentRequest>,
     consented: Option<Generation>,
     committing: Option<Generation>,
@@ -106,6 +110,7 @@ impl Quorum {
             lease: Lease::new(config.lease, config.resend, config.node),
             incarnation,
             stage: QuorumStage::Idle,
+            tenure: WitnessTenure::Serving,
             consent: None,
             consented: None,
             committing: None,
@@ -227,6 +232,7 @@ impl Quorum {
         match self.config.kind {
             PolicyKind::None => self.pursue_none(now, out),
             PolicyKind::Ping => self.pursue_ping(now, out),
+            PolicyKind::Lease if self.tenure == WitnessTenure::Retired => {}
             PolicyKind::Lease => self.pursue_lease(now, out),
         }
     }
@@ -260,7 +266,8 @@ impl Quorum {
                 if now < self.witness_from(attempt) {
                     return;
                 }
-                self.lease.acquire_request(now, attempt.forced).map(|verb| match verb {
+                let forced = attempt.forced || attempt.inherits;
+                self.lease.acquire_request(now, forced).map(|verb| match verb {
                     WitnessVerb::Acquire { lease_ms, forced: false } => {
                         WitnessVerb::AcquireWithHistory {
                             lease_ms,
@@ -328,6 +335,9 @@ impl Quorum {
         }
         let Some(sent) = self.lease.answered(reply.nonce) else { return };
         self.was_last_man &= !matches!(self.stage, QuorumStage::Acquiring(_));
+        if !self.counts(now, &reply, out) {
+            return;
+        }
         match (reply.verdict, &mut self.stage) {
             (WitnessAnswer::Granted { epoch, generation, in_sync }, QuorumStage::Acquiring(_)) => {
                 self.lease.granted(epoch, sent, generation, &in_sync);
@@ -417,6 +427,7 @@ impl Machine for Quorum {
                 };
                 self.stage = QuorumStage::Acquiring(Attempt {
                     forced,
+                    inherits: false,
                     history,
                     began: now,
                     until: now + self.config.attempt,
@@ -433,6 +444,11 @@ impl Machine for Quorum {
                 self.consented = None;
                 self.pursue(now, out);
             }
+            QuorumInput::Retire(generation) => {
+                self.lease.retire(generation, self.config.peer);
+                self.pursue(now, out);
+            }
+            QuorumInput::Tenure(tenure) => self.set_tenure(now, tenure),
             QuorumInput::PeerOutdated(is_outdated) => {
                 self.is_peer_outdated = is_outdated && self.held();
                 self.was_last_man = false;
@@ -495,6 +511,7 @@ impl Machine for Quorum {
             QuorumStage::Held => self.fence_at(),
         };
         let arbiter = match (self.config.kind, &self.stage) {
+            (PolicyKind::Lease, _) if self.tenure == WitnessTenure::Retired => None,
             (PolicyKind::Lease, QuorumStage::Acquiring(attempt)) => {
                 Some(self.lease.next_acquire().max(self.witness_from(attempt)))
             }

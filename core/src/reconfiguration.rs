@@ -24,6 +24,9 @@
 //! become primary until every node has applied the layout. While the nodes may use different
 //! witnesses, `prim` is refused too, because a lease then does not show that the peer has stopped.
 //!
+//! Two kinds of mirror neither part nor are held, so they survive the death of their primary: one
+//! that keeps its voters, and one that has *retired* its witness (`module/mirror/retirement.rs`).
+//!
 //! The driver carries out the actions in order. `Survey`, `Persist` and `Switch` are always the
 //! last action of a step, and the next input must be their result.
 
@@ -41,7 +44,7 @@ use self::voting::{AskedVote, EarlyParting, Proposal};
 pub use self::voting::{ChangeRefusal, missing_address, witness_reply};
 use crate::{
     config::layout::{ClusterLayout, LayoutEdit, LayoutEditError, LayoutId},
-    effect::{ModuleCommand, ModuleSetup, NodeRestraint},
+    effect::{ModuleCommand, ModuleSetup, NodeRestraint, WitnessChange},
     ids::{ModuleId, NodeId},
     machine::{Machine, Out},
     status::ModuleStatus,
@@ -100,8 +103,18 @@ impl LayoutRecord {
     /// Returns whether another node may use another witness. That is possible from the moment this
     /// node has parted, which lets the others apply the layout, until all of them have applied it.
     fn may_witness_differ(&self) -> bool {
-        let [old, new] = [&self.applied, self.newest()].map(|it| it.0.arrival_of(NodeId::WITNESS));
-        self.has_new_witness || self.has_parted && old != new
+        self.has_new_witness || self.has_parted && self.witness_change() != WitnessChange::None
+    }
+
+    fn witness_change(&self) -> WitnessChange {
+        let (old, new) = (&self.applied, self.newest());
+        if old.0.arrival_of(NodeId::WITNESS) == new.0.arrival_of(NodeId::WITNESS) {
+            WitnessChange::None
+        } else if self.is_settled && new.id().revision == old.id().revision + 1 {
+            WitnessChange::Alone
+        } else {
+            WitnessChange::Combined
+        }
     }
 
     /// Returns the newest committed layout.
@@ -151,6 +164,7 @@ impl LayoutRecord {
             is_held: self.is_held(),
             unaffected: if self.next.is_none() { self.unaffected.clone() } else { BTreeSet::new() },
             may_witness_differ: self.may_witness_differ(),
+            witness_change: self.witness_change(),
         }
     }
 
@@ -453,6 +467,9 @@ impl Machine for Reconfiguration {
             self.early_parting.take_if(|it| it.is_over(now));
             self.restraint.is_held = self.record.is_held();
             self.restraint.may_witness_differ = self.record.may_witness_differ();
+            if !self.must_switch() {
+                self.restraint.witness_change = self.record.witness_change();
+            }
             self.awaited = Some(AwaitedResult::Progress);
             let layout = self.record.newest().clone();
             out.push(ReconfigurationAction::Survey(self.whole_restraint(), layout));

@@ -183,6 +183,7 @@ fn summary() -> impl Strategy<Value = MirrorSummary> {
             full_resync: other,
             resources: Vec::new(),
             editions: b[6].then_some(Editions { own: b[5].into(), peer: b[7].into() }),
+            retired_under: b[5].then_some(7),
             fitness: b[6].then_some(havre_core::wire::message::ServingFitness {
                 can_start: b[0],
                 has_room: b[1],

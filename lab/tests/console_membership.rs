@@ -89,6 +89,13 @@ impl ConsoleSite {
         if output.status.success() { Ok(text) } else { Err(text) }
     }
 
+    fn change_address(&self, machine: usize, words: &str) {
+        let mut ip = Command::new("ip");
+        ip.args(format!("-4 address {words} dev net0").split(' '));
+        let done = self.pair.cluster.spawn(machine, &mut ip).and_then(|mut it| it.wait());
+        assert!(done.expect("ip").success());
+    }
+
     /// Moves the secondary to node3, whose machine is `third`.
     fn moves_after_a_pre_copy(&self, third: usize) {
         let large = self.path("data/large");
@@ -104,11 +111,9 @@ impl ConsoleSite {
 
     /// Cuts the power of the primary, and checks that `secondary` takes over with every write.
     fn fails_over(&mut self, primary: usize, secondary: usize, client: Workload, begun: Instant) {
-        assert_eq!(
-            self.pair.status(primary).expect("it runs").starts,
-            1,
-            "the application restarted"
-        );
+        // The API restarts when a layout is applied.
+        let starts = || self.pair.status(primary).map(|it| it.starts);
+        assert!(comes_true(|| starts() == Some(1)), "the application restarted");
         let changed = Instant::now();
         self.pair.cluster.power_off(primary).expect("off");
         self.pair.wait_for(secondary, State::Alone, LIMIT).expect("a failover");
@@ -233,6 +238,23 @@ fn the_primary_outlives_a_secondary_that_dies_while_a_dead_witness_is_replaced()
 }
 
 #[test]
+fn the_secondary_takes_over_from_a_primary_that_dies_while_the_witness_is_replaced() {
+    let mut site = ConsoleSite::start();
+    let (client, begun) = (site.client(), Instant::now());
+    let witness = site.new_machine("witness2");
+    site.protects_on(0, 1);
+    let words = format!("set-witness {}", witness.address);
+    let signature = || site.pair.status(1).map(|it| it.signature);
+    let before = signature();
+    let mut change = site.start_cluster(0, &words, &witness.code);
+    let is_changing =
+        || site.pair.status(0).and_then(|it| it.safeguards).map(|it| it.awaits_members);
+    assert!(comes_true(|| is_changing() == Some(true) || signature() != before));
+    site.fails_over(0, 1, client, begun);
+    change.wait().expect("it ends with its machine");
+}
+
+#[test]
 fn an_unfit_spare_gets_no_module_and_a_dead_spare_blocks_no_replacement() {
     let mut site = ConsoleSite::start();
     let (refuse, cluster) = (site.path("refuse"), &site.pair.cluster);
@@ -283,18 +305,6 @@ fn the_command_line_changes_addresses_networks_and_the_witness() {
         let text = site.cluster(node, words, "").expect_err(words);
         assert!(text.contains("Nothing was changed") && text.contains(cause), "{text}");
     };
-    let add_address = |site: &ConsoleSite, node: usize, address: &str| {
-        let mut ip = Command::new("ip");
-        ip.args(["address", "add", &format!("{address}/24"), "dev", "net0"]);
-        assert!(
-            site.pair
-                .cluster
-                .spawn(node, &mut ip)
-                .and_then(|mut it| it.wait())
-                .expect("ip")
-                .success()
-        );
-    };
     site.protects_on(0, 1);
     refusal(&site, 0, "replace-node node2", "node2 is still running");
     refusal(&site, 1, "set-address node1 10.77.0.61", "no network interface has the address");
@@ -305,22 +315,22 @@ fn the_command_line_changes_addresses_networks_and_the_witness() {
         "the witness objects: no network interface",
     );
     // The witness loses its address before Havre is told.
-    let (mut ip, witness) = (Command::new("ip"), 2);
-    ip.args(["-4", "address", "flush", "dev", "net0"]);
-    let flushed = site.pair.cluster.spawn(witness, &mut ip).and_then(|mut it| it.wait());
-    assert!(flushed.expect("ip").success());
-    add_address(&site, witness, "10.77.0.62");
+    site.change_address(WITNESS, "flush");
+    site.change_address(WITNESS, "add 10.77.0.62/24");
     site.cluster(1, "set-address witness 10.77.0.62", "").expect("it replies there");
     site.protects_on(0, 1);
-    add_address(&site, 0, "10.77.0.61");
+    let generation = |site: &ConsoleSite| site.pair.status(0).expect("it runs").lineage.current;
+    let before = generation(&site);
+    site.change_address(0, "add 10.77.0.61/24");
     site.cluster(1, "set-address node1 10.77.0.61", "").expect("a new address");
     site.protects_on(0, 1);
-    add_address(&site, 0, "10.99.0.1");
-    add_address(&site, 1, "10.99.0.2");
+    site.change_address(0, "add 10.99.0.1/24");
+    site.change_address(1, "add 10.99.0.2/24");
     let shown =
         site.cluster(0, "add-network second node1=10.99.0.1 node2=10.99.0.2", "").expect("added");
     assert!(shown.contains("10.77.0.61 (net0), 10.99.0.1 (second)"), "{shown}");
     site.protects_on(0, 1);
+    assert_eq!(generation(&site), before, "the pair has stayed in sync");
 
     // The mirror moves away from node2, which then leaves a gap among the node IDs.
     let third = site.new_machine("third");

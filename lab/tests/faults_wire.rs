@@ -59,6 +59,7 @@ fn summary(signature: u64) -> MirrorSummary {
         resources: Vec::new(),
         editions: None,
         fitness: None,
+        retired_under: None,
     }
 }
 

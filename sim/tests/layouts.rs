@@ -62,6 +62,7 @@ fn scenarios_expose_the_other_planted_bugs_in_membership_changes() {
         (Mutant::LayoutHoldsNothing, "partition-between-two-witnesses"),
         (Mutant::LayoutKeepsOldData, "failover-after-the-vote"),
         (Mutant::LayoutPartsLate, "secondary-dies-while-witness-moves"),
+        (Mutant::LayoutKeepsRetiredWitness, "partition-while-the-witness-retires"),
         (Mutant::LayoutRivalAccepted, "two-administrators"),
         (Mutant::LayoutTrustsAnyWitness, "partition-between-two-witnesses"),
     ];
@@ -74,5 +75,43 @@ fn scenarios_expose_the_other_planted_bugs_in_membership_changes() {
         assert!(matches!(result, ScenarioResult::Violated { .. }), "{planted:?}: {result:?}");
     }
     let planted = Mutant::ALL.iter().filter(|it| it.name().starts_with("Layout"));
-    assert_eq!(planted.count(), files.len() + 1);
+    assert_eq!(planted.count(), files.len() + 2);
+}
+
+/// Returns whether the service is back although `victim` dies `delay_ms` after a commit.
+fn survives(step: &str, module: &str, victim: &str, delay_ms: u32) -> bool {
+    let outcome = if victim == "a" { "b runs" } else { "a never stopped" };
+    let text = format!(
+        r#"format = 1
+        name = "a member dies during a change"
+        timeline = [
+          {{ at = "5s", members = "a", do = "{step}" }},
+          {{ when = "layout", delay = "{delay_ms}ms", power_cut = "{victim}" }},
+          {{ after = "3s", expect = "{outcome}, primary serves", within = "15s" }},
+        ]
+        module = {{ {module} }}
+        nodes = {{ new_machines = 3 }}"#
+    );
+    let plan = Scenario::parse("death.toml", &text).expect("it is valid").plan;
+    fuzz::perform(Engine::Direct, &plan, delay_ms.into(), OPTIONS).violations.is_empty()
+}
+
+#[test]
+fn a_change_of_witness_or_address_survives_the_death_of_either_node_at_any_moment() {
+    for (step, module) in [
+        ("set-witness", "count = 2"),
+        ("set-witness", "replicated = false"),
+        ("set-witness", "policy = 'none'"),
+        ("remove-witness", ""),
+        ("set-address a", ""),
+        ("set-address b", "replicated = false"),
+    ] {
+        for (victim, ms) in (0..600).step_by(45).flat_map(|ms| [("a", ms), ("b", ms)]) {
+            assert!(survives(step, module, victim, ms), "{step} {module}: {victim} at {ms} ms");
+        }
+    }
+    mutant::select(Some(Mutant::LayoutRetiresNoWitness));
+    let is_unnoticed = (0..600).step_by(45).all(|ms| survives("set-witness", "", "a", ms));
+    mutant::select(None);
+    assert!(!is_unnoticed);
 }

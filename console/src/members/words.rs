@@ -3,15 +3,14 @@
 crate::words::words! {
     title() "Change the cluster" "Modifier le cluster" "Cluster ändern" "Modificar el clúster";
     explanation()
-        "The applications keep running during these changes. A mirrored application is \
-         unprotected for a moment, until its secondary has resynced."
+        "The applications keep running during these changes. A mirrored application that gets a \
+         new secondary is unprotected until that server is in sync."
         "Les applications continuent de tourner pendant ces modifications. Une application en \
-         miroir n’est pas protégée pendant un moment, jusqu’à la resynchronisation de son \
-         secondaire."
-        "Die Anwendungen laufen während dieser Änderungen weiter. Eine gespiegelte Anwendung ist \
-         kurz ungeschützt, bis ihr Sekundärserver resynchronisiert ist."
+         miroir qui change de secondaire n’est pas protégée avant la synchronisation de celui-ci."
+        "Die Anwendungen laufen während dieser Änderungen weiter. Eine gespiegelte Anwendung mit \
+         neuem Sekundärserver ist ungeschützt, bis dieser synchronisiert ist."
         "Las aplicaciones siguen funcionando durante estos cambios. Una aplicación en espejo \
-         queda desprotegida un momento, hasta que su secundario se resincroniza.";
+         que cambia de secundario queda desprotegida hasta que este se sincroniza.";
     member() "Member" "Membre" "Mitglied" "Miembro";
     server() "Server" "Serveur" "Server" "Servidor";
     witness() "Witness" "Témoin" "Witness" "Testigo";

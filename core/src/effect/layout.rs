@@ -21,6 +21,18 @@ pub struct NodeRestraint {
     /// Whether another node may use another witness than this node. A lease then does not prove
     /// that the peer has stopped.
     pub may_witness_differ: bool,
+    pub witness_change: WitnessChange,
+}
+
+/// Whether the layout that a node is about to apply adds, replaces or removes the witness.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub enum WitnessChange {
+    #[default]
+    None,
+    /// Nothing else changes, so a mirror may retire its witness instead of parting.
+    Alone,
+    /// The change overlaps with another one.
+    Combined,
 }
 
 /// A module as configured on this node.

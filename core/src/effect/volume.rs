@@ -86,6 +86,9 @@ pub enum VolumeRequest {
     /// `Standalone`, also begin no resync. It would make the peer current again after the peer has
     /// consented to being left out.
     Dismiss,
+    /// Adopt the addresses and the signature of the latest membership change. A target reconnects
+    /// and resumes its stream, so the source must get this request first. It runs immediately.
+    Relink,
     /// A step of the copy that precedes a move. It runs immediately, like `Fence`.
     Precopy(PrecopyRequest),
 }

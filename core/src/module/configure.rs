@@ -21,10 +21,11 @@ impl Module {
         out: &mut Out<Effect>,
     ) {
         if let MirrorOrFarm::Mirror(pair) = &mut self.kind {
-            let may_witness_differ = restraint.may_witness_differ;
+            let NodeRestraint { may_witness_differ, witness_change, .. } = *restraint;
             let is_held = restraint.is_held && !restraint.unaffected.contains(&id);
             let is_parted = restraint.parted.contains(&id);
-            pair.restrain(now, MirrorRestraint { is_parted, is_held, may_witness_differ }, out);
+            let own = MirrorRestraint { is_parted, is_held, may_witness_differ, witness_change };
+            pair.restrain(now, own, out);
             self.watch.settle(now, &mut self.kind, out);
         }
     }

@@ -43,6 +43,7 @@ mod placement;
 mod primary;
 mod rejoining;
 mod resume;
+mod retirement;
 mod secondary;
 mod settings;
 mod step;
@@ -86,6 +87,8 @@ use self::{
     health::{AwaitedProof, ResyncWatch},
     leaving::DelayedStop,
     mode::{Admission, Following, FollowingProgress, MirrorMode, RoleSearch, SecondaryProgress},
+    parting::Relinking,
+    retirement::WitnessRetirement,
     settings::PreferredPrimary,
 };
 pub use self::{
@@ -265,6 +268,8 @@ pub struct Mirror {
     after_failure: FailureSequel,
     edition: EditionWatch,
     restraint: MirrorRestraint,
+    retirement: WitnessRetirement,
+    relinking: Relinking,
     reach: NetworkReach,
     clients: ReachComparison,
     /// Since when clients would be better served by the peer.
@@ -335,6 +340,8 @@ impl Mirror {
             after_failure: FailureSequel::Nothing,
             edition: EditionWatch::default(),
             restraint: MirrorRestraint::default(),
+            retirement: WitnessRetirement::None,
+            relinking: Relinking::None,
             reach: NetworkReach::default(),
             clients: ReachComparison::default(),
             handicapped_since: None,
@@ -375,6 +382,7 @@ impl Mirror {
     /// function is called after every input and every timeout.
     fn settle(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
         self.compare_client_reach(now);
+        self.retire_witness(now, out);
         self.obey_restraint(now, out);
         self.end_idleness_if_due(now);
         self.start_application_if_due(now, out);
@@ -487,6 +495,8 @@ impl Mirror {
             }
             quorum::QuorumAction::Refused(refusal) => self.lease_refused(now, refusal, out),
             quorum::QuorumAction::Committed(generation) => self.committed(now, generation, out),
+            quorum::QuorumAction::Retired => self.witness_retired(),
+            quorum::QuorumAction::Succeeded => self.witness_succeeded(),
             quorum::QuorumAction::Lost => {
                 self.notify(EventKind::LeaseLost, out);
                 self.fence(now, out);
@@ -532,6 +542,8 @@ impl Mirror {
         self.search.lost_primary_in_sync = false;
         self.editions_heard(now, out);
         self.cancel_obsolete_prim(out);
+        self.retirement_heard(out);
+        self.relink_if_due(now, out);
         match self.mode {
             MirrorMode::Waiting(_) => self.evaluate(now, out),
             MirrorMode::Acquiring { .. } => self.reconsider_acquiring(now, out),

@@ -70,7 +70,8 @@ impl Node {
             ServiceMode::Farm => !differs(id, new),
             ServiceMode::Light => true,
         });
-        if !modules.keys().all(|id| self.modules.get(id).is_none_or(Module::has_parted)) {
+        let mut parting = modules.keys().filter(|id| self.restraint.parted.contains(id));
+        if !parting.all(|id| self.modules.get(id).is_none_or(Module::has_parted)) {
             return not_parted();
         }
         self.peers.retain(|id, _| cluster.arrival_of(*id).is_some());

@@ -52,6 +52,8 @@ pub struct Lease {
     next_record: Instant,
     /// The generation and the in-sync nodes that the witness should have in its record.
     wanted: Option<InSyncRecord>,
+    /// The record that retires the witness. It takes the place of `wanted`.
+    last: Option<InSyncRecord>,
     /// The generation that was in the witness's record when the lease was granted.
     recorded: Option<RecordedGeneration>,
     /// The last known content of the witness's record.
@@ -74,6 +76,7 @@ impl Lease {
             next_renew: Instant::ZERO,
             next_record: Instant::ZERO,
             wanted: None,
+            last: None,
             recorded: None,
             written: None,
         }
@@ -171,7 +174,7 @@ impl Lease {
         // The witness may have stored the wanted record although its confirmation was lost. This
         // node still needs that confirmation. Leaving `written` unchanged makes this node repeat
         // its request.
-        if found != self.wanted {
+        if found.as_ref() != self.due() {
             self.written = found;
         }
         self.witness_until = self.witness_until.max(sent + shortened_by_drift(self.length));
@@ -197,12 +200,36 @@ impl Lease {
         }
     }
 
-    /// Forgets the previous witness. The holder has one lease length to obtain the lease from the
-    /// new witness, because no other node can obtain it there before then.
+    /// Forgets the previous witness. Its last grant stays valid.
     pub fn change_witness(&mut self, now: Instant) {
-        (self.epoch, self.written, self.next_acquire) = (None, None, now);
+        (self.epoch, self.written, self.last, self.next_acquire) = (None, None, None, now);
         self.asked.clear();
+    }
+
+    /// Gives the holder one lease length to reach a new witness, which no other node can use yet.
+    pub fn presume_grant(&mut self, now: Instant) {
         self.witness_until = now + shortened_by_drift(self.length);
+    }
+
+    pub fn withhold_shared_record(&mut self) {
+        self.wanted.take_if(|(_, in_sync)| in_sync.len() > 1);
+    }
+
+    /// Asks for the record that retires the witness. It names the witness itself beside both nodes,
+    /// which a witness of any release accepts.
+    pub fn retire(&mut self, generation: Generation, peer: NodeId) {
+        self.last = Some((generation, BTreeSet::from([self.node, peer, NodeId::WITNESS])));
+        self.next_record = Instant::ZERO;
+    }
+
+    /// Returns the members that a request asked the witness to record.
+    pub fn named_in(&self, nonce: u64) -> Vec<NodeId> {
+        let record = self.request(nonce).and_then(|it| it.record.as_ref());
+        record.into_iter().flat_map(|(_, named)| named).copied().collect()
+    }
+
+    fn due(&self) -> Option<&InSyncRecord> {
+        self.last.as_ref().or(self.wanted.as_ref())
     }
 
     /// Delays the next request for the lease by `span`, but by no more than one lease length.
@@ -218,7 +245,7 @@ impl Lease {
 
     /// Returns whether the witness has confirmed that its record is up to date.
     pub fn is_on_record(&self) -> bool {
-        self.epoch.is_some() && self.wanted == self.written
+        self.epoch.is_some() && self.due() == self.written.as_ref()
     }
 
     /// Resets the lease. Returns the request that releases it at the witness, if the witness's
@@ -255,16 +282,12 @@ impl Lease {
     /// Returns the request that updates the witness's record, if that request is due.
     pub fn record_request(&mut self, now: Instant) -> Option<WitnessVerb> {
         let epoch = self.epoch?;
-        if self.wanted == self.written || now < self.next_record {
+        if self.due() == self.written.as_ref() || now < self.next_record {
             return None;
         }
-        let (generation, in_sync) = self.wanted.as_ref()?;
+        let (generation, in_sync) = self.due()?.clone();
         self.next_record = now + self.resend;
-        Some(WitnessVerb::Commit {
-            epoch,
-            generation: *generation,
-            in_sync: in_sync.iter().copied().collect(),
-        })
+        Some(WitnessVerb::Commit { epoch, generation, in_sync: in_sync.into_iter().collect() })
     }
 
     /// Returns the time of the next request to acquire the lease.
@@ -275,7 +298,7 @@ impl Lease {
     /// Returns the time of the next request while the lease is held.
     pub fn next_held(&self) -> Instant {
         let lease = if self.epoch.is_some() { self.next_renew } else { self.next_acquire };
-        if self.epoch.is_some() && self.wanted.is_some() && self.wanted != self.written {
+        if self.epoch.is_some() && self.due().is_some_and(|it| Some(it) != self.written.as_ref()) {
             return lease.min(self.next_record);
         }
         lease

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::policy::PolicyKind;
+use super::{WitnessTenure, policy::PolicyKind};
 use crate::{
     generation::Generation,
     ids::{Epoch, NodeId},
@@ -38,6 +38,9 @@ pub enum QuorumInput {
     CommitStandalone(Generation),
     /// The peer also holds every acknowledged write of this generation.
     RecordBoth(Generation),
+    /// The same, and this is the last record that the witness shall get.
+    Retire(Generation),
+    Tenure(WitnessTenure),
     /// The peer's copy is on record as outdated (`true`), or may be current again (`false`).
     PeerOutdated(bool),
     /// This node was primary until its daemon restarted, so it cannot have promised anything to the
@@ -83,6 +86,10 @@ pub enum QuorumAction {
     /// The quorum has accepted that this node alone holds every acknowledged write of the
     /// generation.
     Committed(Generation),
+    /// The witness has its last record, so it votes no more.
+    Retired,
+    /// The successor of a retired witness has a record of its own.
+    Succeeded,
     /// The permission has ended, so the application must be stopped immediately.
     Lost,
 }

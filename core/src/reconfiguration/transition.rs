@@ -9,7 +9,7 @@ use crate::{
         layout::ClusterLayout,
         module::{QuorumPolicy, ServiceMode},
     },
-    effect::ModuleCommand,
+    effect::{ModuleCommand, WitnessChange},
     generation::CopyState,
     ids::NodeId,
     machine::Out,
@@ -26,6 +26,8 @@ pub(super) struct AffectedModule<'a> {
     pub(super) leaves: bool,
     /// Whether this node keeps a replicated mirror whose other node becomes another machine.
     pub(super) gets_new_peer: bool,
+    /// Whether this is a mirror for which only addresses or unused members change.
+    keeps_voters: bool,
 }
 
 impl AffectedModule<'_> {
@@ -49,6 +51,10 @@ impl AffectedModule<'_> {
         self.module.before.config.rfs.is_some()
     }
 
+    fn has_retired_witness(&self) -> bool {
+        self.module.status.safeguards.as_ref().is_some_and(|it| it.has_retired_witness)
+    }
+
     fn peer(&self) -> Option<NodeId> {
         self.module.status.peers.first().filter(|_| self.is_mirror()).map(|peer| peer.node)
     }
@@ -66,7 +72,7 @@ impl AffectedModule<'_> {
 
     /// Returns whether stopping the module on this node cannot prevent a failover that is still
     /// possible under the old layout.
-    fn may_stop(&self, is_peer_parted: bool) -> bool {
+    fn may_stop(&self, is_peer_parted: bool, change: WitnessChange) -> bool {
         let status = &self.module.status;
         if self.is_primary() {
             return self.leaves;
@@ -78,7 +84,8 @@ impl AffectedModule<'_> {
         let is_idle = |state| matches!(state, Some((State::Wait | State::Stop, Phase::NotReady)));
         let are_both_idle = is_idle(Some((status.state, status.phase)))
             && status.peers.first().is_some_and(|peer| is_idle(peer.state));
-        !self.is_replicated() || !status.up_to_date || are_both_idle || is_peer_parted
+        let is_held = !self.is_replicated() && change != WitnessChange::Alone;
+        is_held || !status.up_to_date || are_both_idle || is_peer_parted
     }
 }
 
@@ -101,12 +108,18 @@ impl Reconfiguration {
             let gets_new_peer = !leaves
                 && module.before.config.rfs.is_some()
                 && !module.before.config.members.iter().all(stays);
-            AffectedModule { module, leaves, gets_new_peer }
+            let (before, after) = (&module.before.config, &module.after.config);
+            let keeps_voters = before.service.mode == ServiceMode::Mirror
+                && before.members.iter().all(stays)
+                && before.quorum == after.quorum
+                && (before.quorum != QuorumPolicy::Lease
+                    || layout.0.shares_member(&self.running.0, NodeId::WITNESS));
+            AffectedModule { module, leaves, gets_new_peer, keeps_voters }
         })
     }
 
     /// Tells the other members that this node obeys the restraint, which the survey has shown. Also
-    /// releases the modules that have the same signature under every layout that a node may use.
+    /// releases the modules that have the same voters under every layout that a node may use.
     fn confirm_storing(
         &mut self,
         now: Instant,
@@ -117,14 +130,32 @@ impl Reconfiguration {
         if survey.obstacle.is_none() || self.record.has_parted || self.must_switch() {
             self.reach(now, LayoutStage::Stored, out);
         }
-        let is_same = |it: &&SurveyedModule| {
-            it.before.signature == it.after.signature
-                && (self.record.is_settled || self.record.unaffected.contains(&it.status.module))
-        };
         if !self.must_switch() {
-            let same = survey.modules.iter().filter(is_same);
-            self.restraint.unaffected = same.map(|it| it.status.module).collect();
+            let affected = self.affected(survey, self.record.newest());
+            let held = affected.filter(|it| !it.keeps_voters && !it.has_retired_witness());
+            let held = Vec::from_iter(held.map(|it| it.module.status.module));
+            let was_free = |id: &_| self.record.is_settled || self.record.unaffected.contains(id);
+            let all = survey.modules.iter().map(|it| it.status.module);
+            self.restraint.unaffected =
+                all.filter(|id| !held.contains(id) && was_free(id)).collect();
         }
+    }
+
+    /// Returns whether a module that must part is to be stopped now. `is_urgent` says that another
+    /// mirror has retired its witness, and so has none until this node applies the layout.
+    fn is_due_to_stop(&self, it: &AffectedModule<'_>, is_urgent: bool) -> bool {
+        let (status, change) = (&it.module.status, self.restraint.witness_change);
+        let is_peer_parted = it.peer().is_none_or(|peer| {
+            self.stage_of(peer) >= LayoutStage::Parted
+                || !self.reachable(self.record.newest()).contains(&peer)
+        });
+        // A peer that has retired the witness also reports that it has parted.
+        let may_have_retired = change == WitnessChange::Alone
+            && status.peers.iter().all(|it| it.state.is_none_or(|(state, _)| state == State::Prim));
+        let is_in_the_way = self.must_switch()
+            || is_urgent && (status.state, status.phase) == (State::Wait, Phase::NotReady);
+        !status.stays_stopped()
+            && it.may_stop(is_peer_parted && !may_have_retired || is_in_the_way, change)
     }
 
     /// Takes the next step of the change that is in progress.
@@ -141,8 +172,8 @@ impl Reconfiguration {
             return self.outwait_replaced_peers(now, survey, out);
         }
         self.confirm_storing(now, survey, out);
-        let (newest, mut stopped) = (self.record.newest().clone(), Vec::new());
-        let affected: Vec<AffectedModule<'_>> = self.affected(survey, &newest).collect();
+        let newest = self.record.newest().clone();
+        let mut affected: Vec<AffectedModule<'_>> = self.affected(survey, &newest).collect();
         let is_applied = self.must_switch();
         let obstacle = survey.obstacle.clone().or_else(|| self.blocker(&affected, out));
         if let Some(reason) = obstacle.filter(|_| !is_applied) {
@@ -152,21 +183,20 @@ impl Reconfiguration {
             self.waiting_for = Some(reason);
             return;
         }
-        let mut is_stopped = true;
-        for it in &affected {
-            let status = &it.module.status;
-            let is_peer_parted = it.peer().is_none_or(|peer| {
-                self.stage_of(peer) >= LayoutStage::Parted
-                    || !self.reachable(&newest).contains(&peer)
-            });
-            is_stopped &= status.stays_stopped() || it.is_primary() && !it.leaves;
-            if !status.stays_stopped() && it.may_stop(is_peer_parted || is_applied) {
-                stopped.push(status.module);
-                out.push(ReconfigurationAction::Command(status.module, ModuleCommand::Shutdown));
-            }
-        }
+        affected.retain(|it| !it.keeps_voters);
         let mirrors = affected.iter().filter(|it| it.is_mirror());
         let parted = mirrors.map(|it| it.module.status.module).collect();
+        let is_urgent = affected.iter().any(AffectedModule::has_retired_witness);
+        affected.retain(|it| !it.has_retired_witness());
+        let is_stopped = (affected.iter())
+            .all(|it| it.module.status.stays_stopped() || it.is_primary() && !it.leaves);
+        let due = affected.iter().filter(|it| self.is_due_to_stop(it, is_urgent));
+        let stopped = Vec::from_iter(due.map(|it| it.module.status.module));
+        for module in &stopped {
+            out.push(ReconfigurationAction::Command(*module, ModuleCommand::Shutdown));
+        }
+        // The peer may be dead. Unless forced, it can only rival a primary that replicates nothing.
+        affected.retain(|it| !is_urgent || it.is_primary() && !it.is_replicated());
         let peers = affected.iter().filter_map(AffectedModule::peer);
         let peers: Vec<NodeId> = peers.filter(|it| self.reachable(&newest).contains(it)).collect();
         self.stopped.extend(stopped);
@@ -246,7 +276,8 @@ impl Reconfiguration {
         let behind = self.behind(&members, LayoutStage::Stored);
         // A peer that has parted has seen that every member has the layout.
         let mut peers = affected.iter().filter_map(AffectedModule::peer);
-        let is_seen = peers.any(|peer| self.stage_of(peer) >= LayoutStage::Parted);
+        let is_seen = peers.any(|peer| self.stage_of(peer) >= LayoutStage::Parted)
+            || affected.iter().any(AffectedModule::has_retired_witness);
         if behind.is_some() && !is_seen && !self.record.has_parted {
             return behind;
         }
@@ -293,6 +324,7 @@ impl Reconfiguration {
         }
         self.running = self.record.applied.clone();
         self.restraint.parted.clear();
+        self.restraint.witness_change = WitnessChange::None;
         (self.step_at, self.switched_at, self.early_parting) = (now, None, None);
         for module in std::mem::take(&mut self.stopped) {
             out.push(ReconfigurationAction::Command(module, ModuleCommand::Start));

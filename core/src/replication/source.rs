@@ -174,6 +174,7 @@ pub struct ReplicationSource {
     reports_activity: bool,
     /// Whether the module is about to continue without the target.
     has_dismissed: bool,
+    reconnection: peer::Reconnection,
     connected: bool,
     /// The most recently negotiated version of the stream.
     protocol: u16,
@@ -217,6 +218,7 @@ impl ReplicationSource {
             parted: false,
             reports_activity: false,
             has_dismissed: false,
+            reconnection: peer::Reconnection::Unplanned,
             connected: false,
             protocol: 0,
             session: 0,
@@ -465,7 +467,7 @@ impl Machine for ReplicationSource {
             SourceInput::Marked { dirty_regions, reason } => {
                 self.marked(now, &dirty_regions, reason, out)
             }
-            SourceInput::Signature(signature) => self.config.signature = signature,
+            SourceInput::Signature(signature) => self.relink(signature),
             SourceInput::Barred { reason } => self.barred = reason,
             SourceInput::Verify(body) => {
                 if self.synchronised().is_some_and(|it| it.protocol >= STREAM_PROTOCOL_VERIFY) {

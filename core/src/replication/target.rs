@@ -27,14 +27,12 @@ use crate::{
     mutant::{Mutant, active},
     replication::{
         StoreFailure,
-        stream::{
-            self, ResumedStream, STREAM_PROTOCOL, STREAM_PROTOCOL_OLDEST, StreamHello, ToSource,
-            ToTarget,
-        },
+        stream::{self, STREAM_PROTOCOL, STREAM_PROTOCOL_OLDEST, ToSource, ToTarget},
     },
     time::Instant,
 };
 
+mod connection;
 #[cfg(test)]
 mod tests;
 mod vocabulary;
@@ -169,67 +167,6 @@ impl ReplicationTarget {
     fn has_ended(&self) -> bool {
         use TargetState::{Draining, Ended, Failed};
         matches!(self.state, Draining | Ended | Failed)
-    }
-
-    fn connected(&mut self, now: Instant, out: &mut Out<TargetAction>) {
-        if self.has_ended() {
-            out.push(TargetAction::Disconnect);
-            return;
-        }
-        let is_second = self.connected;
-        self.connected = true;
-        if is_second || self.is_busy() {
-            // An abandoned attempt to connect has succeeded after all. Close that connection,
-            // because the earlier stream is still connected or is still being applied.
-            let reason = "a new connection to the primary's data path opened while an earlier \
-                connection was still in use; connecting again";
-            self.hang_up(now, reason.into(), out);
-            return;
-        }
-        self.state = TargetState::Greeting;
-        self.greeted_at = now;
-        let received = self.received;
-        let resume = self
-            .session
-            .filter(|_| self.caught_up)
-            .map(|session| ResumedStream { session, received });
-        out.push(TargetAction::Send(ToSource::Hello(StreamHello {
-            protocol: STREAM_PROTOCOL,
-            module: self.config.module,
-            signature: self.config.signature,
-            generation: self.config.generation,
-            resume,
-        })));
-    }
-
-    fn disconnected(&mut self, now: Instant, reason: String, out: &mut Out<TargetAction>) {
-        let was_in = matches!(self.state, TargetState::Syncing | TargetState::Following);
-        self.connected = false;
-        self.retry_at = now + RECONNECT_PERIOD;
-        if self.has_ended() {
-            return;
-        }
-        self.state = TargetState::Connecting;
-        if was_in {
-            out.push(TargetAction::Event(VolumeEvent::PeerLost { reason }));
-            return;
-        }
-        // Do not report the first failures, because a source that has just started is often reached
-        // only at the second or third attempt.
-        let since = *self.failing_since.get_or_insert(now);
-        if self.overwrites == OverwriteRight::Never && self.session.is_none() {
-            self.retry_at = now + (now.since(since) / 8).clamp(REJOIN_PERIOD, RECONNECT_PERIOD);
-        } else if now >= since + TROUBLE_DELAY && self.refusal.as_ref() != Some(&reason) {
-            self.refusal = Some(reason.clone());
-            out.push(TargetAction::Event(VolumeEvent::Trouble { reason }));
-        }
-    }
-
-    fn hang_up(&mut self, now: Instant, reason: String, out: &mut Out<TargetAction>) {
-        if self.connected {
-            out.push(TargetAction::Disconnect);
-        }
-        self.disconnected(now, reason, out);
     }
 
     fn message(&mut self, now: Instant, message: ToTarget, out: &mut Out<TargetAction>) {
@@ -563,6 +500,7 @@ impl Machine for ReplicationTarget {
                 self.acknowledge(out);
             }
             TargetInput::AcknowledgeReceipt => {}
+            TargetInput::Relink { signature } => self.relink(now, signature, out),
             TargetInput::Command { op, .. } => self.command(op, out),
         }
     }

@@ -162,6 +162,9 @@ pub struct MirrorSummary {
     pub editions: Option<Editions>,
     /// How well the sender could serve. The field is `None` before protocol version 3.
     pub fitness: Option<ServingFitness>,
+    /// The signature under which this mirror has retired its witness for a membership change. The
+    /// field is `None` before protocol version 3.
+    pub retired_under: Option<u64>,
 }
 
 /// The facts with which two nodes compare where the application could serve.

@@ -43,6 +43,8 @@ struct SummaryFields {
     editions: Option<Editions>,
     #[serde(skip)]
     fitness: Option<ServingFitness>,
+    #[serde(skip)]
+    retired_under: Option<u64>,
 }
 
 #[derive(Serialize, Deserialize)]

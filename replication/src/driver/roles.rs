@@ -29,6 +29,18 @@ pub enum DataPathRole<S, T> {
     Target(Box<T>),
 }
 
+impl<S: SourceDriver, T: TargetDriver> DataPathRole<S, T> {
+    fn relink(&mut self) -> Outcome {
+        match self {
+            Self::Idle => {}
+            // If the port cannot be opened, the next admission reports that.
+            Self::Source(source) => _ = source.relink(),
+            Self::Target(target) => target.relink(),
+        }
+        Outcome::Done
+    }
+}
+
 #[derive(Debug, Clone)]
 struct RunningCommand<A> {
     op: OpId,
@@ -174,6 +186,7 @@ pub trait DataPathDriver {
                 target.input(TargetInput::AcknowledgeReceipt);
                 Outcome::Done
             }
+            (VolumeRequest::Relink, role) => role.relink(),
             (
                 VolumeRequest::Fence | VolumeRequest::Probe(_) | VolumeRequest::AcknowledgeReceipt,
                 _,

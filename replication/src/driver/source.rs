@@ -150,14 +150,17 @@ pub trait SourceDriver {
         self.obey(op, command);
     }
 
-    fn obey(&mut self, op: OpId, command: SourceCommand) {
-        if let SourceCommand::Admit { .. } = command
-            && let Some(signature) = self.link().renew()
-        {
+    /// Accepts connections at the address of the latest membership change.
+    fn relink(&mut self) -> Result<(), ReplicationError> {
+        if let Some(signature) = self.link().renew() {
             self.input(SourceInput::Signature(signature));
         }
+        self.link().listen()
+    }
+
+    fn obey(&mut self, op: OpId, command: SourceCommand) {
         if let SourceCommand::Admit { .. } = command
-            && let Err(error) = self.link().listen()
+            && let Err(error) = self.relink()
         {
             return self.state().reports.finished.push((op, Outcome::Failed(error.to_string())));
         }

@@ -23,6 +23,11 @@ pub trait TargetLink {
     fn send(&mut self, message: &ToSource);
     /// Closes the connection after the queued messages have been sent.
     fn disconnect(&mut self, now: Instant);
+    /// Adopts the link of the latest membership change, if there is a newer one. Returns the
+    /// module's new signature in that case.
+    fn renew(&mut self) -> Option<u64> {
+        None
+    }
 }
 
 #[derive(Debug, Clone)]
@@ -64,6 +69,13 @@ pub trait TargetDriver {
 
     fn command(&mut self, op: OpId, command: TargetCommand) {
         self.input(TargetInput::Command { op, command });
+    }
+
+    /// Moves the stream to the addresses of the latest membership change.
+    fn relink(&mut self) {
+        if let Some(signature) = self.link().renew() {
+            self.input(TargetInput::Relink { signature });
+        }
     }
 
     /// Passes an input to the state machine. The caller must call [`run`](Self::run) afterwards,

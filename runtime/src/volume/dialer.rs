@@ -49,6 +49,14 @@ impl SourceConnection {
         Self { link, connection: None, connecting: None, leaving: None }
     }
 
+    /// Uses the link of the latest membership change for the next connection, if there is a newer
+    /// one. Returns the module's new signature in that case.
+    pub fn renew(&mut self) -> Option<u64> {
+        let (link, signature) = self.link.renewed()?;
+        self.link = link;
+        Some(signature)
+    }
+
     pub fn connect(&mut self, now: Instant) -> Result<(), ReplicationError> {
         let from = Some(self.link.listen).filter(|from| !from.ip().is_unspecified());
         let made = StreamConnection::connect(self.link.peer, from, &self.link.security);

@@ -217,6 +217,10 @@ impl BlockSourceHost for SimulatedHost {
 }
 
 impl TargetLink for SimulatedHost {
+    fn renew(&mut self) -> Option<u64> {
+        self.new_signature.take()
+    }
+
     fn connect(&mut self, _: Instant) -> Result<(), ReplicationError> {
         self.is_connected = false;
         self.arrived.clear();

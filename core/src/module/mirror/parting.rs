@@ -1,18 +1,32 @@
 //! The part of a mirror in a membership change. [`reconfiguration`](crate::reconfiguration)
 //! explains why a mirror is *parted* or *held*.
 
+use std::time::Duration;
+
 use super::{
     Mirror, MirrorAction, MirrorMode, MirrorPeer, MirrorSettings, SecondaryProgress,
-    edition::EditionWatch,
+    edition::EditionWatch, retirement::WitnessRetirement,
 };
 use crate::{
+    effect::{VolumeRequest, WitnessChange},
     machine::Out,
     module::decide::Decision,
     mutant::{self, Mutant},
-    quorum::{QuorumInput, policy::PolicyKind},
+    quorum::{QuorumInput, WitnessTenure, policy::PolicyKind},
     status::{StateReason, WaitReason},
     time::Instant,
 };
+
+/// The time that the primary's data path gets to adopt a layout, before the secondary reconnects.
+const RELINK_DELAY: Duration = Duration::from_millis(100);
+
+/// The progress of the data path's move to a layout that this node has applied.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub(super) enum Relinking {
+    None,
+    AwaitsPeer,
+    Due(Instant),
+}
 
 /// What a mirror must not do during a membership change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, serde::Serialize, serde::Deserialize)]
@@ -23,6 +37,7 @@ pub struct MirrorRestraint {
     pub is_held: bool,
     /// The peer may hold a lease of another witness.
     pub may_witness_differ: bool,
+    pub witness_change: WitnessChange,
 }
 
 impl Mirror {
@@ -32,17 +47,37 @@ impl Mirror {
             // The primary may still rely on a lease of the previous witness.
             out.push(MirrorAction::Quorum(QuorumInput::PeerServing));
         }
+        let [was_stable, is_stable] =
+            [self.restraint, restraint].map(|it| it.witness_change == WitnessChange::None);
+        if was_stable && !is_stable {
+            self.retirement = WitnessRetirement::None;
+            out.push(MirrorAction::Quorum(QuorumInput::Tenure(WitnessTenure::Leaving)));
+        }
         self.restraint = restraint;
     }
 
     pub(super) fn is_parted(&self) -> bool {
-        self.restraint.is_parted && !mutant::active(Mutant::LayoutAppliedInSync)
+        self.restraint.is_parted
+            && !self.is_retiring_witness()
+            && !self.switches_in_sync()
+            && !mutant::active(Mutant::LayoutAppliedInSync)
     }
 
     pub(super) fn is_held(&self) -> bool {
+        // The peer uses another witness only after this node has parted or the witness has retired.
+        let has_one_witness = self.restraint.witness_change == WitnessChange::Alone
+            && (!self.restraint.may_witness_differ || self.switches_in_sync());
         self.restraint.is_held
+            && !has_one_witness
             && !self.settings.procedure_options.replicated
             && !mutant::active(Mutant::LayoutHoldsNothing)
+    }
+
+    /// Returns whether a change of voters is under way. Even a pair that stays in sync cannot be
+    /// called protected then, because the new witness has not replied yet.
+    pub(super) fn awaits_members(&self) -> bool {
+        self.restraint.is_parted
+            || self.restraint.is_held && !self.settings.procedure_options.replicated
     }
 
     /// Returns whether `prim` must be refused, because this node's witness could grant a lease
@@ -96,19 +131,35 @@ impl Mirror {
         }
     }
 
-    /// Returns whether the mirror is stopped, or is primary in a generation that it has durably
-    /// begun without its peer. Only then may its peer, its witness or its addresses change.
+    /// Returns whether the mirror is stopped, has retired its witness, or is primary in a
+    /// generation that it has durably begun without its peer. Only then may its voters change.
     pub fn has_parted(&self) -> bool {
         let is_standalone = self.mode == MirrorMode::Primary { link: SecondaryProgress::Absent }
             && !self.runner.record_writer.durable().lineage.peer_in_sync
-            && !self.record_changes();
+            && !self.record_changes()
+            && !self.is_retiring_witness();
         let is_unchecked = mutant::active(Mutant::LayoutAppliedInSync)
             && matches!(self.mode, MirrorMode::Primary { .. });
-        is_standalone || self.is_at_rest() || is_unchecked
+        is_standalone || self.is_at_rest() || self.switches_in_sync() || is_unchecked
     }
 
-    /// Applies the settings of a new layout. The mirror must have parted.
-    pub fn switch_layout(&mut self, settings: MirrorSettings, is_new_peer: bool) {
+    /// Applies the settings of a new layout. If its voters change, the mirror must have parted.
+    pub fn switch_layout(
+        &mut self,
+        settings: MirrorSettings,
+        is_new_peer: bool,
+        out: &mut Out<MirrorAction>,
+    ) {
+        self.retirement = match self.switches_in_sync() {
+            true => WitnessRetirement::Inherited(self.settings.signature),
+            false => WitnessRetirement::None,
+        };
+        self.restraint.is_held &= self.retirement == WitnessRetirement::None;
+        (self.restraint.witness_change, self.relinking) =
+            (WitnessChange::None, Relinking::AwaitsPeer);
+        if self.link().is_some_and(|it| it != SecondaryProgress::Absent) {
+            self.relink(out);
+        }
         if is_new_peer {
             (self.peer, self.edition) = (MirrorPeer::default(), EditionWatch::default());
             // The dirty regions say nothing about the copy of another machine.
@@ -116,5 +167,32 @@ impl Mirror {
         }
         (self.trouble, self.restraint.is_parted) = (None, false);
         self.settings = settings;
+    }
+
+    fn relink(&mut self, out: &mut Out<MirrorAction>) {
+        if self.settings.procedure_options.replicated {
+            self.volume(VolumeRequest::Relink, out);
+        }
+    }
+
+    /// Completes the switch once both nodes use the layout. Heartbeats cause regular calls.
+    pub(super) fn relink_if_due(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
+        let agrees = self.summary().is_some_and(|it| it.signature == self.settings.signature);
+        match self.relinking {
+            Relinking::AwaitsPeer if agrees => {
+                self.relinking = Relinking::Due(now + RELINK_DELAY);
+                let current = self.runner.record_writer.durable().lineage.current;
+                if let (Some(SecondaryProgress::InSync), Some(it)) = (self.link(), current) {
+                    out.push(MirrorAction::Quorum(QuorumInput::RecordBoth(it)));
+                }
+            }
+            Relinking::Due(at) if now >= at => {
+                self.relinking = Relinking::None;
+                if self.mode.follows() {
+                    self.relink(out);
+                }
+            }
+            _ => {}
+        }
     }
 }

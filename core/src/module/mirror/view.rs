@@ -107,6 +107,7 @@ impl Mirror {
             resources: Vec::new(),
             editions: Some(self.editions()),
             fitness: Some(self.fitness()),
+            retired_under: self.retirement.signature(),
         }
     }
 
@@ -216,7 +217,8 @@ impl Mirror {
             // The module's checks fill in this field.
             dependency_problem: None,
             impediment: self.impediment(now),
-            awaits_members: self.is_parted() || self.is_held(),
+            awaits_members: self.awaits_members(),
+            has_retired_witness: self.switches_in_sync(),
         }
     }
 }

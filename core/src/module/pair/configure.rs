@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{MirrorModule, mirror};
+use super::{MirrorModule, PartAction, mirror};
 use crate::{
     config::module::QuorumPolicy,
     effect::Effect,
@@ -11,7 +11,7 @@ use crate::{
     machine::Out,
     membership::Membership,
     module::{LocalNode, ModuleSetup},
-    quorum::QuorumInput,
+    quorum::{NextWitness, QuorumInput},
     time::Instant,
 };
 
@@ -45,9 +45,16 @@ impl MirrorModule {
         let settings = mirror::MirrorSettings::new(self.id, setup, cluster, node);
         let is_new_peer = settings.peer != self.peer || arrived.contains(&settings.peer);
         self.peer = settings.peer;
-        let is_new_witness = arrived.contains(&NodeId::WITNESS);
-        self.quorum.switch_layout(now, settings.policy, self.peer, is_new_witness);
-        self.mirror.switch_layout(settings, is_new_peer);
+        let witness = match arrived.contains(&NodeId::WITNESS) {
+            false => NextWitness::Unchanged,
+            true if self.mirror.switches_in_sync() => NextWitness::Heir,
+            true => NextWitness::Uninformed,
+        };
+        let (mut of_quorum, mut of_mirror) = (Out::new(), Out::new());
+        self.quorum.switch_layout(now, settings.policy, self.peer, witness, &mut of_quorum);
+        self.mirror.switch_layout(settings, is_new_peer, &mut of_mirror);
+        let steps = of_mirror.drain().map(PartAction::Mirror);
+        self.route(now, steps.chain(of_quorum.drain().map(PartAction::Quorum)).collect(), out);
         if is_new_peer {
             // `configure` adds the networks again, and they count as down until the new peer
             // speaks.

@@ -1,5 +1,7 @@
 //! Handles the source's connection to the target: admission, acknowledgements and loss.
 
+use std::time::Duration;
+
 use super::{PeerInput, ReplicationSource, SourceAction, SourceHealth, SourceState};
 use crate::{
     effect::VolumeEvent,
@@ -16,7 +18,33 @@ use crate::{
     time::Instant,
 };
 
+/// How long barriers wait for a target that reconnects after a membership change.
+const RECONNECTION_LIMIT: Duration = Duration::from_secs(2);
+
+/// Whether the end of the connection is the target's move to the link of a new layout.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reconnection {
+    Unplanned,
+    Expected,
+    /// The loss is reported at this time, unless the target has resumed its stream.
+    AwaitedUntil(Instant),
+}
+
 impl ReplicationSource {
+    pub(super) fn relink(&mut self, signature: u64) {
+        self.config.signature = signature;
+        if matches!(self.mode, SourceState::InSync) {
+            self.reconnection = Reconnection::Expected;
+        }
+    }
+
+    fn awaits_target_until(&self) -> Option<Instant> {
+        match (self.reconnection, &self.mode) {
+            (Reconnection::AwaitedUntil(until), SourceState::PeerLost) => Some(until),
+            _ => None,
+        }
+    }
+
     pub(super) fn peer(&mut self, now: Instant, input: PeerInput, out: &mut Out<SourceAction>) {
         match input {
             PeerInput::Connected(hello) => self.connect(now, &hello, out),
@@ -44,7 +72,7 @@ impl ReplicationSource {
             out.push(SourceAction::Disconnect);
             return;
         }
-        self.connected = true;
+        (self.connected, self.reconnection) = (true, Reconnection::Unplanned);
         self.received_at = now;
         self.durable_at = now;
         let protocol = hello.protocol.min(STREAM_PROTOCOL);
@@ -71,7 +99,8 @@ impl ReplicationSource {
     }
 
     fn refusal(&self, hello: &StreamHello) -> Option<String> {
-        if self.admission.is_none() || self.has_dismissed && self.resumable_after(hello).is_none() {
+        let must_resume = self.has_dismissed || self.awaits_target_until().is_some();
+        if self.admission.is_none() || must_resume && self.resumable_after(hello).is_none() {
             return Some("the primary does not expect a secondary yet".into());
         }
         if self.health != SourceHealth::Sound || self.closing.is_some() || self.parted {
@@ -193,7 +222,11 @@ impl ReplicationSource {
             SourceState::InSync => None,
             SourceState::Resyncing(resync) => Some(resync.stalled),
         };
-        out.push(SourceAction::Event(VolumeEvent::PeerLost { reason }));
+        if self.reconnection == Reconnection::Expected && stalled.is_none() {
+            self.reconnection = Reconnection::AwaitedUntil(now + RECONNECTION_LIMIT);
+        } else {
+            out.push(SourceAction::Event(VolumeEvent::PeerLost { reason }));
+        }
         match stalled {
             None => self.mode = SourceState::PeerLost,
             Some(stalled) => {
@@ -209,7 +242,7 @@ impl ReplicationSource {
 
     pub(super) fn peer_deadline(&self) -> Option<Instant> {
         if !self.connected {
-            return None;
+            return self.awaits_target_until();
         }
         let receipt = self.window.is_waiting().then(|| self.received_at + self.config.send_timeout);
         let asked = !self.awaiting_durable.is_empty()
@@ -231,7 +264,11 @@ impl ReplicationSource {
     }
 
     pub(super) fn check_peer(&mut self, now: Instant, out: &mut Out<SourceAction>) {
-        if self.peer_deadline().is_some_and(|deadline| deadline <= now) {
+        if self.awaits_target_until().is_some_and(|until| until <= now) {
+            self.reconnection = Reconnection::Unplanned;
+            let reason = "the other node did not reconnect after a membership change".to_owned();
+            out.push(SourceAction::Event(VolumeEvent::PeerLost { reason }));
+        } else if self.peer_deadline().is_some_and(|deadline| deadline <= now) {
             let reason = format!(
                 "the other node did not answer within its time limit (sendtimeout {} s, \
                  locktimeout {} s)",

@@ -6,6 +6,7 @@ use super::*;
 use crate::{
     generation::Origin,
     ids::{ModuleId, NodeId},
+    replication::stream::ResumedStream,
     testkit,
 };
 

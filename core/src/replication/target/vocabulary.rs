@@ -77,6 +77,8 @@ pub enum TargetInput {
     },
     /// The module's record now says that acknowledged changes may not be durable.
     AcknowledgeReceipt,
+    /// A membership change has given the module this signature, and perhaps other addresses.
+    Relink { signature: u64 },
     /// A command from the module's state machine.
     Command {
         /// The id under which [`TargetAction::Finished`] reports the result.

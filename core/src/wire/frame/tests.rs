@@ -49,6 +49,7 @@ fn heartbeat() -> Message {
         full_resync: false,
         resources: vec![ResourceState::Up],
         editions: Some(Editions { own: 7, peer: 6 }),
+        retired_under: Some(9),
         fitness: Some(crate::wire::message::ServingFitness {
             can_start: true,
             has_room: false,
@@ -180,7 +181,7 @@ fn the_bytes_of_membership_changes_never_change() {
 #[test]
 fn versions_2_and_3_only_append_fields_to_the_summaries_of_heartbeats() {
     assert_eq!(VERSION_NEWEST, 3);
-    for (version, tail, farm_tail) in [(2, "010706", ""), (3, "0107060101000102", "00")] {
+    for (version, tail, farm_tail) in [(2, "010706", ""), (3, "01070601010001020109", "00")] {
         let found =
             Vec::from_iter(samples().iter().map(|it| hex(&encode(version, it).expect("small"))));
         assert_eq!(found[0], format!("{}{tail}", GOLDEN_1[0]));
@@ -190,7 +191,7 @@ fn versions_2_and_3_only_append_fields_to_the_summaries_of_heartbeats() {
     }
     let Message::Heartbeat(mut without) = heartbeat() else { unreachable!("it is one") };
     let understood = |version| decode(version, &encode(version, &heartbeat()).expect("small"));
-    without.modules[0].fitness = None;
+    (without.modules[0].fitness, without.modules[0].retired_under) = (None, None);
     assert_eq!(understood(2), Ok(Message::Heartbeat(without.clone())));
     without.modules[0].editions = None;
     assert_eq!(understood(1), Ok(Message::Heartbeat(without)));

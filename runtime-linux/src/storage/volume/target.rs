@@ -417,6 +417,10 @@ impl TargetDataPath {
 }
 
 impl TargetLink for TargetDataPath {
+    fn renew(&mut self) -> Option<u64> {
+        self.peer.renew()
+    }
+
     fn connect(&mut self, now: Instant) -> Result<(), ReplicationError> {
         self.dirty_regions_search.cancel();
         self.peer.connect(now)

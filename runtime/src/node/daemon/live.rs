@@ -127,8 +127,9 @@ impl<O: Os> RunningModules<O> {
         if cluster != self.membership.config() {
             let setups = wanted.iter().map(|(id, module)| (*id, module.setup())).collect();
             let switch = LayoutSwitch::new(self.membership.config(), cluster, setups);
-            self.submit(Command::SwitchLayout(Box::new(switch))).await?;
+            // The links come first, because the node tells its data paths to adopt them.
             self.links.switch_layout(membership.clone(), security, wanted.values());
+            self.submit(Command::SwitchLayout(Box::new(switch))).await?;
             if let Some(reporter) = self.reporter.upgrade() {
                 reporter.name_nodes(EventNames { nodes: cluster.nodes.clone() });
             }

@@ -136,6 +136,10 @@ fn take_frames(target: &mut ServedTarget) -> Result<bool, ReplicationError> {
 }
 
 impl TargetLink for TargetHost {
+    fn renew(&mut self) -> Option<u64> {
+        self.peer.renew()
+    }
+
     fn connect(&mut self, now: Instant) -> Result<(), ReplicationError> {
         self.peer.connect(now)
     }

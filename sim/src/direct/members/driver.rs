@@ -255,7 +255,12 @@ impl DirectEngine<'_> {
     }
 
     fn switch(&mut self, host: HostId, cluster: ClusterConfig) -> bool {
-        let (setups, it) = (self.setups_under(host, &cluster), self.roster.at(host));
+        let setups = self.setups_under(host, &cluster);
+        if let Some((new, daemon)) = setups.get(&MODULE).zip(self.machines[host.index()].node_mut())
+        {
+            daemon.volume.set_signature(new.signature);
+        }
+        let it = self.roster.at(host);
         let leaves = |id: &_| setups.get(id).is_none_or(|new| !new.config.members.contains(&it.id));
         let moved: Vec<ModuleId> = it.modules.keys().copied().filter(leaves).collect();
         let switch = Box::new(LayoutSwitch::new(&it.running, &cluster, setups));
