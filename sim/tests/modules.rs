@@ -264,3 +264,29 @@ fn a_chain_moves_to_the_only_node_where_its_last_module_can_run() {
         "#,
     );
 }
+
+#[test]
+fn a_dependent_takes_its_dependency_along_when_its_disk_is_full() {
+    dependent_pair().play(
+        r#"
+        disk = "a", fault = "data full"
+        expect = "m2 b PRIM Ready, b runs", within = "40s"
+        hold = "m2 b PRIM Ready, b runs", for = "60s"
+        "#,
+    );
+}
+
+#[test]
+fn a_dependency_returns_to_a_dependent_whose_other_copy_cannot_be_resynchronised() {
+    dependent_pair().play(
+        r#"
+        disk = "b", fault = "data full"
+        write = "a"
+        expect = "a ALONE Ready", within = "20s"
+        order = "a", module = "m2", do = "swap"
+        expect = "m2 b PRIM Ready, a idle", within = "10s"
+        expect = "m2 a PRIM Ready, a ALONE Ready", within = "40s"
+        hold = "m2 a PRIM Ready, a runs", for = "60s"
+        "#,
+    );
+}

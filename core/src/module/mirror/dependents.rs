@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::{
     Mirror, MirrorAction, MirrorMode, SWAP_LIMIT,
-    placement::{DOUBTFUL_DELAY, comparison},
+    placement::{DOUBTFUL_DELAY, HANDICAP_DELAY, comparison},
 };
 use crate::{
     checks::NeighbourRole,
@@ -18,6 +18,7 @@ use crate::{
     module::runner::ModuleKind,
     status::{Phase, State},
     time::Instant,
+    wire::message::{ClientReach, MirrorSummary},
 };
 
 /// It outlasts a stop of both nodes, but ends before the peer retries with the shipped settings.
@@ -46,6 +47,8 @@ pub enum DependentNeed {
     PerhapsThisNode,
     /// The dependent is down because its dependencies run on different nodes.
     EitherNode,
+    /// The peer has a full disk or a dead network, which only the dependent suffers from.
+    BetterHere,
     ThisNode,
     Peer,
 }
@@ -80,14 +83,33 @@ impl Mirror {
             && self.settings.failover
             && !(peer.serving || peer.started);
         let is_peer_out = peer.state == State::Stop || !peer.failover;
+        // This lasts through all attempts to resynchronise the peer.
+        let has_only_copy = self.dependency.is_some()
+            && self.runner.held.is_none()
+            && self.settings.failover
+            && self.settings.procedure_options.replicated
+            && self.up_to_date()
+            && !(self.lineage().peer_in_sync || self.application || peer.serving)
+            && self.mode != MirrorMode::Stopped;
+        let is_fit = self.can_take_over() && self.storage.lack_of_room().is_none();
         match is_stranded {
             true if is_peer_out && self.takeover_failure == Default::default() => {
                 DependentNeed::ThisNode
             }
+            _ if (has_only_copy || is_fit) && self.is_better_off(peer) => DependentNeed::BetterHere,
             true => DependentNeed::PerhapsThisNode,
-            false if peer.state != State::Stop && !self.can_take_over() => DependentNeed::Peer,
+            false if has_only_copy => DependentNeed::PerhapsThisNode,
+            false if peer.state != State::Stop && !is_fit => DependentNeed::Peer,
             false => DependentNeed::Anywhere,
         }
+    }
+
+    fn is_better_off(&self, peer: &MirrorSummary) -> bool {
+        let own = self.fitness();
+        let lacks_clients = |it| (own.clients, it) == (ClientReach::Replies, ClientReach::Silence);
+        own.has_room
+            && !self.clients.seems_cut_off()
+            && peer.fitness.is_some_and(|it| !it.has_room || lacks_clients(it.clients))
     }
 
     pub const fn set_need_of_dependents(&mut self, need: DependentNeed) {
@@ -101,6 +123,7 @@ impl Mirror {
         let turn = REUNION_DELAY * if self.settings.node < self.settings.peer { 1 } else { 2 };
         let delay = match self.need_of_dependents {
             DependentNeed::ThisNode => MOVE_DELAY,
+            DependentNeed::BetterHere => HANDICAP_DELAY,
             DependentNeed::EitherNode => turn,
             DependentNeed::PerhapsThisNode => DOUBTFUL_DELAY,
             DependentNeed::Anywhere | DependentNeed::Peer => return,

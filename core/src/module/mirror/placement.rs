@@ -19,7 +19,7 @@ use crate::{
 
 /// How long a handicap must last. If it hits both nodes, the secondary notices it within this time:
 /// it needs up to 5 s for a full disk, and up to 13 s for a silent witness.
-const HANDICAP_DELAY: Duration = Duration::from_secs(15);
+pub(super) const HANDICAP_DELAY: Duration = Duration::from_secs(15);
 
 /// The same, if the secondary may be unable to start the application. Only a try can tell.
 pub(super) const DOUBTFUL_DELAY: Duration = Duration::from_mins(5);
