@@ -464,7 +464,7 @@ impl Machine for Quorum {
                 self.was_last_man &= !alive;
                 self.pursue(now, out);
             }
-            QuorumInput::PeerServing | QuorumInput::PeerCleaning => {
+            QuorumInput::PeerServing | QuorumInput::PeerMayHoldLease => {
                 let bound = now + lengthened_by_drift(self.config.lease);
                 self.bound_until = self.bound_until.max(bound);
                 self.is_contested |= matches!(input, QuorumInput::PeerServing);

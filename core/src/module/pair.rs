@@ -367,7 +367,7 @@ impl MirrorModule {
         if summary.serving {
             let input = match self.mirror.may_have_been_forced(&summary) {
                 true => quorum::QuorumInput::PeerServing,
-                false => quorum::QuorumInput::PeerCleaning,
+                false => quorum::QuorumInput::PeerMayHoldLease,
             };
             let steps = self.send_to_quorum(now, input);
             self.route(now, steps, out);

@@ -53,8 +53,9 @@ pub enum QuorumInput {
     /// A heartbeat arrived from a peer that is serving. That peer relies on this node's promise not
     /// to take over for one lease length.
     PeerServing,
-    /// The same, but the peer is outdated and only cleans up after a start of its daemon.
-    PeerCleaning,
+    /// The same promise, but without a sign that the peer was forced. For example, an outdated peer
+    /// may only be cleaning up after a start of its daemon.
+    PeerMayHoldLease,
     /// The peer promised not to take over, in reply to a heartbeat that was sent at this time.
     Backed(Instant),
     /// The peer replied to a claim.

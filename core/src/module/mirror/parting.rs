@@ -45,7 +45,7 @@ impl Mirror {
         let agrees_now = self.restraint.may_witness_differ && !restraint.may_witness_differ;
         if self.is_held() && !restraint.is_held || agrees_now {
             // The primary may still rely on a lease of the previous witness.
-            out.push(MirrorAction::Quorum(QuorumInput::PeerServing));
+            out.push(MirrorAction::Quorum(QuorumInput::PeerMayHoldLease));
         }
         let [was_stable, is_stable] =
             [self.restraint, restraint].map(|it| it.witness_change == WitnessChange::None);
