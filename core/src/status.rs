@@ -204,9 +204,11 @@ impl fmt::Display for WaitReason {
                  you are certain that the other node is off, run `prim --without-witness`, or \
                  `stop` and then `prim` if the module uses no witness",
             ),
-            Self::LeaseHeld(node) => write!(f, "the witness says that {node} may still be primary"),
+            Self::LeaseHeld(_) => {
+                f.write_str("the witness says that the other node may still be primary")
+            }
             Self::NotInSync => f.write_str(
-                "the witness reports that this copy lacks acknowledged writes: start the other \
+                "the witness reports that this copy may lack acknowledged writes: start the other \
                  node",
             ),
             Self::Diverged => f.write_str(

@@ -37,7 +37,7 @@ pub enum ChangeRefusal {
     #[error(
         "no reply from {0}. If another change is in progress, try again when it is complete. Every \
          remaining member must run this release and be reachable. Replace or remove a dead member \
-         first; if two are dead, see \"Two dead members\" in the manual"
+         first; if two are dead, see \"Changes of members\" in the manual"
     )]
     Silent(String),
     #[error("a node cannot remove or replace itself: make this change on another node")]
@@ -324,7 +324,7 @@ impl AffectedModule<'_> {
         (self.gets_new_peer && !self.is_primary() && !self.has_only_copy()).then(|| {
             format!(
                 "this node may lack the newest data of {module}, which must run here first; \
-                 `havre state` says why it does not; if the witness is dead too, see \"Two dead \
+                 `havre state` says why it does not; if the witness is dead too, see \"Changes of \
                  members\" in the manual"
             )
         })
