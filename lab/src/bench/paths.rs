@@ -74,6 +74,7 @@ impl DataPathPair {
         let cable = Cable::new().context("cannot connect two network namespaces")?;
         let [here, there] =
             [(0, &plan.security.0), (1, &plan.security.1)].map(|(end, security)| VolumeSettings {
+                detection: Default::default(),
                 module: ModuleId(1),
                 signature: 1,
                 rfs: rfs(&bases[end].join("data"), measured),

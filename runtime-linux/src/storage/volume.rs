@@ -49,6 +49,6 @@ mod written_files;
 
 pub use havre_runtime::volume::stream::ConnectionSecurity;
 pub use mounting::{end_mount, let_go};
-pub use settings::VolumeSettings;
+pub use settings::{DetectionTiming, VolumeSettings};
 pub use thread::{VolumeHandle, start};
 pub use trust::SyncTrust;

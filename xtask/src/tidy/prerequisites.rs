@@ -36,6 +36,8 @@ pub(super) fn silent_skips(file: &SourceFile) -> Vec<String> {
         };
         let fault = if code == "#[ignore]" {
             "a test is ignored without a reason (write #[ignore = \"why\"])".to_owned()
+        } else if code.contains(concat!("cfg!", "(test)")) {
+            "tests would not run the code that ships (pass the value as a setting)".to_owned()
         } else if in_tests && code.to_lowercase().contains("println!(\"skip") {
             format!("a test that skips itself counts as passed ({REMEDY})")
         } else if test_indent.is_some_and(returns) {

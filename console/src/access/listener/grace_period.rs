@@ -16,7 +16,7 @@ use tokio::{
 };
 
 /// How long a client may make no progress.
-const STALL_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 1 } else { 20 });
+const STALL_TIMEOUT: Duration = Duration::from_secs(20);
 /// The timeout for a whole body, which may be a package that is uploaded over a slow link.
 const BODY_TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -82,7 +82,7 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_client_that_reads_nothing_times_out() -> io::Result<()> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let _client = TcpStream::connect(listener.local_addr()?).await?;
@@ -92,7 +92,7 @@ mod tests {
         Ok(())
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_stalled_body_times_out() {
         let body = timed(Body::from_stream(stream::pending::<io::Result<Vec<u8>>>()));
         assert!(axum::body::to_bytes(body, 1).await.is_err());

@@ -207,8 +207,8 @@ impl CopyLabels {
 
     /// If the last data path was killed, returns what is known about the directories. Returns
     /// `None` if that data path shut down cleanly.
-    pub(super) fn known(&self) -> Option<KnownCopyState> {
-        self.notes.killed_after().map(KnownCopyState::of_killed)
+    pub(super) fn known(&self, timing: &super::DetectionTiming) -> Option<KnownCopyState> {
+        self.notes.killed_after().map(|alive| KnownCopyState::of_killed(alive, timing))
     }
 
     /// Opens the labels and writes a new edition. Call this when a data path starts, before

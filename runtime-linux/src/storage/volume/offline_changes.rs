@@ -30,7 +30,7 @@ use rustix::{
     time::{ClockId, clock_gettime},
 };
 
-use super::{fs::descriptor, settings::VolumeSettings};
+use super::{DetectionTiming, fs::descriptor, settings::VolumeSettings};
 use crate::{daemon::clock, process::waker::Waker};
 
 mod looking;
@@ -51,8 +51,6 @@ const FOUND_MAX: usize = 16_384;
 const PARTS_MAX: usize = 1_024;
 /// The longest wait for the next tick of the kernel's coarse clock, from which file times come.
 const TICK_MAX: Duration = Duration::from_millis(100);
-/// Within this time, an out-of-band write is either marked as dirty or stored as a suspect.
-const DETECTION_SECONDS_MAX: i64 = if cfg!(test) { 2 } else { 15 };
 /// A running data path gives a sign of life within this time after each write.
 const SILENCE_SECONDS_MAX: i64 = 15;
 
@@ -95,8 +93,8 @@ impl KnownCopyState {
     /// Returns what is known after an unclean stop of a data path that was still running at the
     /// time `alive`. Its last moments count as unknown, because it may not have detected every
     /// out-of-band write yet.
-    pub(super) const fn of_killed(alive: FileTime) -> Self {
-        let until = FileTime { seconds: alive.seconds - DETECTION_SECONDS_MAX, ..alive };
+    pub(super) const fn of_killed(alive: FileTime, timing: &DetectionTiming) -> Self {
+        let until = FileTime { seconds: alive.seconds - timing.delay_seconds_max, ..alive };
         Self { until, roots: Vec::new() }
     }
 
@@ -105,8 +103,10 @@ impl KnownCopyState {
     pub(super) fn surely_dead_at(
         &self,
         absences: impl IntoIterator<Item = FileTime>,
+        timing: &DetectionTiming,
     ) -> Option<FileTime> {
-        let alive = FileTime { seconds: self.until.seconds + DETECTION_SECONDS_MAX, ..self.until };
+        let alive =
+            FileTime { seconds: self.until.seconds + timing.delay_seconds_max, ..self.until };
         let silent = FileTime { seconds: alive.seconds + SILENCE_SECONDS_MAX, ..alive };
         let later = absences.into_iter().filter(|it| *it > alive);
         self.roots.is_empty().then(|| later.fold(silent, FileTime::min))

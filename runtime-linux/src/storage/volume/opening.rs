@@ -18,7 +18,7 @@ use havre_runtime::{
     },
 };
 
-use super::{SyncTrust, VolumeHandle, VolumeSettings};
+use super::{DetectionTiming, SyncTrust, VolumeHandle, VolumeSettings};
 use crate::storage::{descriptor_store, image};
 
 #[derive(Debug)]
@@ -100,6 +100,7 @@ impl VolumeOpener {
         let socket = self.descriptor_store();
         let PeerLink { listen, peer, security } = self.links.of(module)?;
         let settings = VolumeSettings {
+            detection: DetectionTiming::default(),
             module: module.id,
             signature: module.signature,
             rfs: rfs.clone(),

@@ -48,7 +48,7 @@ use super::{
     elsewhere::{self, CoveringHalt, UncoveredPath},
     kernel_writers::KernelTables,
     offline_changes::{before_now, changed_since, entries_changed_since},
-    settings::VolumeSettings,
+    settings::{DetectionTiming, VolumeSettings},
     users::{ForeignProcess, OwnProcesses},
     watch::{DirectoryWatch, InvisibleUse, MappingCoverage, NameWatch, Vigilance},
     ways::{self, AccessPath, FileSystemPlace},
@@ -56,14 +56,6 @@ use super::{
 };
 use crate::{daemon::clock::until_next, process::waker::Waker};
 
-/// The copies are compared only after out-of-band writes have stopped for this long.
-const QUIET: Duration = Duration::from_millis(if cfg!(test) { 500 } else { 5_000 });
-/// How often out-of-band writes are collected.
-const PERIOD: Duration = Duration::from_millis(if cfg!(test) { 50 } else { 1_000 });
-/// How often the other mount namespaces are scanned. While a way to bypass replication is known,
-/// the processes are scanned at this interval too. That way may be a process, a mount, or a hard
-/// link outside the replicated directories.
-const SCAN_PERIOD: Duration = Duration::from_millis(if cfg!(test) { 500 } else { 5_000 });
 /// The maximum number of files that are reported individually. If more were written, everything is
 /// reported as changed.
 const FILES_MAX: usize = 1_024;
@@ -129,6 +121,7 @@ struct ForeignWriterSearch {
     /// field is cleared when a scan finds no such process.
     is_exposed: bool,
     scans: MachineScans,
+    timing: DetectionTiming,
     /// In a container: the files that processes outside it have open.
     invisible: InvisibleUse,
     invisible_reports: Option<Receiver<InvisibleUse>>,
@@ -194,7 +187,8 @@ impl ForeignWriterSearch {
             known_paths: Vec::new(),
             open_elsewhere: Vec::new(),
             is_exposed: false,
-            scans: MachineScans::new(),
+            scans: MachineScans::new(settings.detection.scan_period),
+            timing: settings.detection,
             invisible: InvisibleUse::default(),
             invisible_reports: None,
             is_limited: Arc::default(),
@@ -225,7 +219,7 @@ impl ForeignWriterSearch {
         self.begin_watch();
         self.watch_invisible_users();
         self.inspect_at_start(role);
-        let mut scan_at = Instant::now() + until_next(SCAN_PERIOD);
+        let mut scan_at = Instant::now() + until_next(self.timing.scan_period);
         // The first iteration detects mounts that appeared while the paths were being covered.
         let mut mounts_changed = true;
         while !self.halt.is_halted() {
@@ -255,7 +249,7 @@ impl ForeignWriterSearch {
             self.scans.update_kernel_writers(Duration::ZERO);
             if Instant::now() >= scan_at {
                 self.scan_periodically();
-                scan_at = Instant::now() + until_next(SCAN_PERIOD);
+                scan_at = Instant::now() + until_next(self.timing.scan_period);
             }
             // Collect writes after the scan, because a process may have written just before
             // exiting.
@@ -264,7 +258,7 @@ impl ForeignWriterSearch {
             *self.last_round.lock().unwrap_or_else(PoisonError::into_inner) = now;
             (0..waiting).for_each(|_| self.send_report(ForeignWriterReport::CaughtUp));
             let sleep = |span| self.halt.rest(span, list.as_ref());
-            let span = until_next(PERIOD);
+            let span = until_next(self.timing.period);
             mounts_changed =
                 self.names.as_ref().map_or_else(|| sleep(span), |it| it.rest(span, sleep));
         }
@@ -289,7 +283,7 @@ impl ForeignWriterSearch {
             self.wait_for_link_walk();
         }
         self.scan_processes();
-        self.scan_kernel(Arc::new(KernelTables::read()), scans::DURATION_MAX);
+        self.scan_kernel(Arc::new(KernelTables::read()), self.scans.duration_max);
         if self.has_foreign_writers() || open > 0 {
             self.report_unwatched_changes();
         }
@@ -303,7 +297,7 @@ impl ForeignWriterSearch {
             self.names = NameWatch::new(&self.places).ok();
         }
         self.watch_invisible_users();
-        self.scan_mounts(KernelTables::recent(PERIOD / 2), PERIOD / 4);
+        self.scan_mounts(KernelTables::recent(self.timing.period / 2), self.timing.period / 4);
         // Watches do not report memory mappings, so the processes must be scanned too.
         if self.has_other_ways() || self.links.watch.is_some() || self.scans.lacks_process {
             self.bare.retain(|bare| bare.process.exists());
@@ -472,8 +466,11 @@ impl ForeignWriterSearch {
             items(&writes.files).into_iter().chain(writes.trees.iter().map(tree)).collect()
         };
         let places = writes.files.iter().map(|(number, path)| location(*number, path)).collect();
-        self.busy =
-            Some(RecentWrites { reason: reason.clone(), by, until: Instant::now() + QUIET });
+        self.busy = Some(RecentWrites {
+            reason: reason.clone(),
+            by,
+            until: Instant::now() + self.timing.quiet,
+        });
         self.send_report(ForeignWriterReport::Outdated { places });
         self.send_report(ForeignWriterReport::Written { items, reason });
     }

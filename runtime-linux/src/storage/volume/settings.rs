@@ -1,6 +1,6 @@
 //! The settings of a data path, and a digest of what it replicates.
 
-use std::{io, net::SocketAddr, os::unix::ffi::OsStrExt as _, path::PathBuf};
+use std::{io, net::SocketAddr, os::unix::ffi::OsStrExt as _, path::PathBuf, time::Duration};
 
 use havre_core::{config::module::RfsConfig, ids::ModuleId};
 use havre_replication::files::dirty_set::{DirtySet, ReplicationScope};
@@ -35,6 +35,39 @@ pub struct VolumeSettings {
     pub trust: SyncTrust,
     /// The seed for stream IDs. It is chosen at random each time the daemon starts.
     pub seed: u64,
+    pub detection: DetectionTiming,
+}
+
+/// The times with which out-of-band writes are detected.
+#[derive(Debug, Clone, Copy)]
+pub struct DetectionTiming {
+    /// How often the writes are collected.
+    pub period: Duration,
+    /// How often the other mount namespaces are scanned. While a way to bypass replication is
+    /// known, the processes are scanned at this interval too. That way may be a process, a mount,
+    /// or a hard link outside the replicated directories.
+    pub scan_period: Duration,
+    /// The copies are compared only after the writes have stopped for this long.
+    pub quiet: Duration,
+    /// The pause between two verifications, while writes can go undetected.
+    pub verify_period: Duration,
+    /// How long to wait for the first report, which a hung file system may block.
+    pub first_report_max: Duration,
+    /// Within this time, a write is either marked as dirty or stored as a suspect.
+    pub delay_seconds_max: i64,
+}
+
+impl Default for DetectionTiming {
+    fn default() -> Self {
+        Self {
+            period: Duration::from_secs(1),
+            scan_period: Duration::from_secs(5),
+            quiet: Duration::from_secs(5),
+            verify_period: Duration::from_mins(1),
+            first_report_max: Duration::from_mins(1),
+            delay_seconds_max: 15,
+        }
+    }
 }
 
 impl VolumeSettings {

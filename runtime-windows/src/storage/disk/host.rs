@@ -31,6 +31,10 @@ pub(crate) struct DiskPartition {
 pub(crate) trait DiskHost: Send + Sync {
     /// Returns how long devices may take to appear or disappear.
     fn grace_period(&self) -> Duration;
+    /// Returns the interval at which mounted disks are checked.
+    fn watch_period(&self) -> Duration {
+        Duration::from_secs(1)
+    }
 
     /// Returns whether a session with the target exists, even if it has lost its connection. Fails
     /// if the initiator cannot be used.

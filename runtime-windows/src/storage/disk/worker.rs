@@ -19,10 +19,9 @@ use super::{
     host::SessionDisk,
 };
 
-const WATCH_PERIOD: Duration = Duration::from_secs(1);
 /// A disk counts as lost if it is missing in this many successive checks. One miss is not enough,
 /// because a backup program or a file system check may lock a volume for a moment.
-const MISSES_MAX: u32 = if cfg!(test) { 2 } else { 10 };
+const MISSES_MAX: u32 = 10;
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum MountJob {
@@ -87,8 +86,9 @@ struct MountThread {
 
 impl MountThread {
     fn run(mut self, commands: &Receiver<MountRequest>) {
+        let period = self.disks.host.watch_period();
         loop {
-            match commands.recv_timeout(self.misses.map_or(Duration::MAX, |_| WATCH_PERIOD)) {
+            match commands.recv_timeout(self.misses.map_or(Duration::MAX, |_| period)) {
                 Ok((job, answer)) => drop(answer.send(self.work(job))),
                 Err(RecvTimeoutError::Timeout) => self.watch(),
                 Err(RecvTimeoutError::Disconnected) => return,

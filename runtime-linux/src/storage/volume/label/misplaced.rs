@@ -29,7 +29,7 @@ impl CopyLabels {
     /// Moves the housekeeping folder back to the top of `root`. Returns whether it was found.
     pub(super) fn fetch_misplaced(&self, dir: &Path, root: &Handle) -> io::Result<bool> {
         let noted = self.path.metadata()?.modified()?.duration_since(UNIX_EPOCH);
-        let unlabelled = self.known().map_or(Duration::ZERO, |_| 2 * EDITION_PERIOD);
+        let unlabelled = self.notes.killed_after().map_or(Duration::ZERO, |_| 2 * EDITION_PERIOD);
         // A directory that was replaced or restored is not searched.
         if !has_entry_from_before(&**root, noted.unwrap_or_default() + unlabelled)? {
             return Ok(false);

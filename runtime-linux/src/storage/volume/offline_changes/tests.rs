@@ -162,7 +162,7 @@ fn everything_is_dirty_if_too_much_was_changed() {
 #[test]
 fn a_write_just_before_the_last_sign_of_life_is_found_after_a_crash() {
     let (dir, _) = copy();
-    let stored = KnownCopyState::of_killed(KnownCopyState::now()).encode();
+    let stored = KnownCopyState::of_killed(KnownCopyState::now(), &Default::default()).encode();
     let search = search(dir.path(), &KnownCopyState::decode(&stored).expect("it is valid"));
     assert!(!search.everything);
     assert!(search.found.contains(&DirtyItem::Tree { directory: at("c") }));
@@ -195,6 +195,8 @@ fn only_a_boot_after_the_last_sign_of_life_dates_a_crash() {
     let boot = machine_start().expect("process 1 has a start time");
     assert!(boot < KnownCopyState::present());
     let at = |offset: i64| FileTime { seconds: boot.seconds + offset, ..boot };
-    let dead_at = |alive| KnownCopyState::of_killed(at(alive)).surely_dead_at([boot]);
+    let timing = &Default::default();
+    let dead_at =
+        |alive| KnownCopyState::of_killed(at(alive), timing).surely_dead_at([boot], timing);
     assert_eq!([-60, -3, 3].map(dead_at), [-45, 0, 18].map(|it| Some(at(it))));
 }

@@ -21,23 +21,19 @@ use crate::{
         volume::{
             elsewhere::{self, CoveringHalt},
             offline_changes::KnownCopyState,
-            settings::VolumeSettings,
+            settings::{DetectionTiming, VolumeSettings},
             users::OwnProcesses,
         },
     },
 };
 
-/// How long to wait for the thread's first report, for its last findings, and for its exit. The
-/// waits are limited because the thread may be blocked on a hung file system.
-const FIRST_MAX: Duration = Duration::from_secs(if cfg!(test) { 600 } else { 60 });
+/// How long to wait for the thread's last findings, and for its exit. The waits are limited because
+/// the thread may be blocked on a hung file system.
 const CATCH_UP_MAX: Duration = PROCESS_TIMEOUT.saturating_mul(2);
 /// The thread limits its own waits for other programs. So only the data disk or the path to it can
 /// delay a report for this long, and a takeover needs both.
 const TAKEOVER_MAX: Duration = Duration::from_mins(2);
 const END_MAX: Duration = Duration::from_millis(200);
-
-/// The pause between two verifications, while out-of-band writes can go undetected.
-const VERIFY_PERIOD: Duration = Duration::from_secs(if cfg!(test) { 2 } else { 60 });
 
 /// The role of the data path whose directories are watched.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -73,6 +69,7 @@ pub(in crate::storage::volume) struct ForeignWriters {
     first_until: Option<Instant>,
     anchors: SharedAnchors,
     is_limited: Arc<AtomicBool>,
+    timing: DetectionTiming,
 }
 
 impl ForeignWriters {
@@ -115,7 +112,7 @@ impl ForeignWriters {
                     failures.send(ForeignWriterReport::Present { text: Some(text), busy: true });
             }
         }
-        let first_until = Some(Instant::now() + FIRST_MAX);
+        let first_until = Some(Instant::now() + settings.detection.first_report_max);
         Self {
             reports,
             halt,
@@ -130,12 +127,13 @@ impl ForeignWriters {
             first_until,
             anchors,
             is_limited,
+            timing: settings.detection,
         }
     }
 
     /// Returns how often the copies must be verified, if out-of-band writes can go undetected.
     pub(in crate::storage::volume) fn verify_period(&self) -> Option<Duration> {
-        self.is_limited.load(Ordering::Relaxed).then_some(VERIFY_PERIOD)
+        self.is_limited.load(Ordering::Relaxed).then_some(self.timing.verify_period)
     }
 
     /// Returns `true` if the copies must not be compared now. Also returns `true` while the data
@@ -259,7 +257,7 @@ impl ForeignWriters {
         }
         // The last report is missing, so the next data path must search for recent changes.
         let last_round = *self.last_round.lock().unwrap_or_else(PoisonError::into_inner);
-        let known = KnownCopyState::of_killed(last_round).encode();
+        let known = KnownCopyState::of_killed(last_round, &self.timing).encode();
         if table.known().is_none()
             && let Err(error) = table.set_known(Some(known))
         {

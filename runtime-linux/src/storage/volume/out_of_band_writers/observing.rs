@@ -204,7 +204,9 @@ impl ForeignWriterSearch {
         }
         self.links.is_outdated |= linked.is_err();
         if named.is_err() || linked.is_err() {
-            self.report_outdated(KnownCopyState::of_killed(self.unwatched_since).until());
+            self.report_outdated(
+                KnownCopyState::of_killed(self.unwatched_since, &self.timing).until(),
+            );
         }
         // Anything may have changed if events were lost, or if another module caches a shared file.
         if named.and(linked).is_err() || self.is_blind() || self.links.shared.is_some() {

@@ -2,7 +2,7 @@
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
-use super::{BlockingCheck, ForeignWriterSearch, SCAN_PERIOD, blocking_checks::BlockingChecks};
+use super::{BlockingCheck, ForeignWriterSearch, blocking_checks::BlockingChecks};
 use crate::storage::volume::{
     detached::{HiddenAccess, HiddenAccessScan},
     kernel_writers::{KernelFinding, KernelObject, KernelTables, KernelWriter, KernelWriterSearch},
@@ -10,8 +10,6 @@ use crate::storage::volume::{
     ways::{jailed_last, processes},
 };
 
-/// A check that takes longer than this is reported as blocked.
-pub(super) const DURATION_MAX: Duration = SCAN_PERIOD.saturating_mul(6);
 /// How long a scan waits for one process. Its result otherwise counts from the next scan on.
 pub(super) const PROCESS_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a change of role waits for one loop device or mount.
@@ -26,20 +24,28 @@ pub(super) struct MachineScans {
     pub(super) kernel_writers: Vec<KernelWriter>,
     /// Whether the last scan of the processes has ended without the result for one of them.
     pub(super) lacks_process: bool,
+    /// A check that takes longer than this is reported as blocked.
+    pub(super) duration_max: Duration,
 }
 
 impl MachineScans {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(period: Duration) -> Self {
         let (kernel, processes) = (BlockingChecks::new(), BlockingChecks::new());
-        Self { kernel, processes, kernel_writers: Vec::new(), lacks_process: false }
+        Self {
+            kernel,
+            processes,
+            kernel_writers: Vec::new(),
+            lacks_process: false,
+            duration_max: period * 6,
+        }
     }
 
     pub(super) fn has_blocked_mount(&self) -> bool {
-        self.kernel.blocked_for(DURATION_MAX).is_some()
+        self.kernel.blocked_for(self.duration_max).is_some()
     }
 
     pub(super) fn blocked_process(&self) -> Option<PathBuf> {
-        self.processes.blocked_for(DURATION_MAX)
+        self.processes.blocked_for(self.duration_max)
     }
 
     pub(super) fn update_kernel_writers(&mut self, timeout: Duration) {

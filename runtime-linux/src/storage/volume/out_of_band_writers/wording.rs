@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, ffi::OsStr, os::unix::ffi::OsStrExt as _, path::Path};
 
-use super::{FileAt, ForeignProcess, ForeignWriterSearch, ObservedWrites, QUIET, name, process};
+use super::{FileAt, ForeignProcess, ForeignWriterSearch, ObservedWrites, name, process};
 use crate::storage::volume::{
     users::INVISIBLE,
     watch::{LinkWatchError, MappingCoverage},
@@ -130,7 +130,7 @@ impl ForeignWriterSearch {
             listed(writers.iter().map(|(name, _)| name)),
             listed(files),
             listed(remedies),
-            QUIET.as_secs()
+            self.timing.quiet.as_secs()
         )
     }
 }

@@ -24,7 +24,7 @@ pub(super) fn watched_role(settings: &VolumeSettings, table: &DirtySet) -> Watch
     if !settings.rfs.directories.iter().any(|it| mounting::is_held(settings, &it.dir)) {
         return WatchedRole::Source;
     }
-    let recent = KnownCopyState::of_killed(KnownCopyState::present()).until();
+    let recent = KnownCopyState::of_killed(KnownCopyState::present(), &settings.detection).until();
     let known = table.known().and_then(KnownCopyState::decode);
     WatchedRole::ResumedSource {
         undetected_since: known.map_or(recent, |it| it.until().min(recent)),

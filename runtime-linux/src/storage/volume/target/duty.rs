@@ -148,8 +148,10 @@ pub(in crate::storage::volume) fn after_serving(settings: &VolumeSettings, table
 pub(in crate::storage::volume) fn after_crash(settings: &VolumeSettings, known: &KnownCopyState) {
     let records = QuarantineRecords::at(&settings.state_dir);
     if crashed_before(&records, known).is_none()
-        && let Some(time) =
-            known.surely_dead_at(machine_start().into_iter().chain([KnownCopyState::now()]))
+        && let Some(time) = known.surely_dead_at(
+            machine_start().into_iter().chain([KnownCopyState::now()]),
+            &settings.detection,
+        )
         && let Err(error) = records.write(CRASHED, &[known.until(), time])
     {
         tracing::warn!(%error, "cannot record the time of a crash");
@@ -169,7 +171,7 @@ pub(super) fn edits_since(settings: &VolumeSettings, table: &DirtySet) -> Option
     let served = records.read::<Vec<u8>>(SERVED);
     let may_have_served = !served.is_ok_and(|it| it.as_deref() != table.known());
     known
-        .surely_dead_at(crashed_before(&records, &known))
+        .surely_dead_at(crashed_before(&records, &known), &settings.detection)
         .or(may_have_served.then_some(known.until()))
 }
 

@@ -19,7 +19,7 @@ use tempfile::{TempDir, tempdir};
 use tokio::sync::mpsc::UnboundedReceiver;
 
 use crate::storage::volume::{
-    ConnectionSecurity, SyncTrust, VolumeHandle, VolumeSettings, start,
+    ConnectionSecurity, DetectionTiming, SyncTrust, VolumeHandle, VolumeSettings, start,
     testkit::{Tree, WAIT_LIMIT, assert_equal, until},
 };
 
@@ -68,6 +68,14 @@ impl TestVolume {
             }],
         };
         let settings = VolumeSettings {
+            detection: DetectionTiming {
+                period: Duration::from_millis(50),
+                scan_period: Duration::from_millis(500),
+                quiet: Duration::from_millis(500),
+                verify_period: Duration::from_secs(2),
+                first_report_max: Duration::from_mins(10),
+                delay_seconds_max: 2,
+            },
             module: ModuleId(1),
             signature: 7,
             rfs,

@@ -113,7 +113,7 @@ fn edits_after_a_crash_are_quarantined_even_if_the_duty_cannot_be_saved() {
         fs::write(pair.target.path("conf/lib/f"), b"edited").expect("write");
         let mut alive = KnownCopyState::now();
         alive.seconds -= dead_seconds;
-        let known = KnownCopyState::of_killed(alive).encode();
+        let known = KnownCopyState::of_killed(alive, &pair.target.settings.detection).encode();
         table(&pair.target).set_known(Some(known)).expect("the log is writable");
         fs::create_dir(pair.target.settings.state_dir.join("quarantine-duty.new")).expect("mkdir");
         start_again(&mut pair);

@@ -132,7 +132,9 @@ impl VolumeThread {
     }
 
     fn note_crash(&self) {
-        if let (DataPathRole::Idle, Some(known)) = (&self.roles.role, self.labels.known()) {
+        if let (DataPathRole::Idle, Some(known)) =
+            (&self.roles.role, self.labels.known(&self.settings.detection))
+        {
             duty::after_crash(&self.settings, &known);
         }
     }
@@ -321,7 +323,7 @@ impl VolumeThread {
         if foreign {
             table.persist(&[DirtyRegionId::EVERYTHING])?;
         } else if table.known().is_none()
-            && let Some(known) = self.labels.known()
+            && let Some(known) = self.labels.known(&self.settings.detection)
         {
             // The last data path was killed, and other processes may have written since.
             table.set_known(Some(known.encode()))?;

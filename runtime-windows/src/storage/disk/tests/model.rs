@@ -116,6 +116,10 @@ impl ModelHost {
 }
 
 impl DiskHost for ModelHost {
+    fn watch_period(&self) -> Duration {
+        Duration::from_millis(200)
+    }
+
     fn grace_period(&self) -> Duration {
         let state = self.state();
         Duration::from_secs(if state.is_impatient || state.is_broken() { 0 } else { 120 })
