@@ -15,37 +15,15 @@ use havre_sim::{
 use crate::{need, support::program};
 
 /// The factor by which all times in a scenario are stretched, because other tests share the CPUs.
-const SCALE: f64 = 1.5;
-/// The larger factor that is used when a scenario is retried.
-const SCALE_SLOW: f64 = 3.0;
+const SCALE: f64 = 2.0;
 
 fn run(name: &str, source: &str) -> ScenarioOutcome {
-    run_at(SCALE, name, source)
-}
-
-/// If a slow machine could explain a failed `outcome`, runs the scenario again with longer times
-/// and returns the new outcome. Otherwise returns `outcome`. A violation of a safety property is
-/// never retried.
-fn retry_if_too_slow(name: &str, source: &str, outcome: ScenarioOutcome) -> ScenarioOutcome {
-    let late = match &outcome.verdict {
-        ScenarioResult::Passed => false,
-        ScenarioResult::Violated { violation, .. } => violation.property == Property::Expected,
-        ScenarioResult::Inconclusive(_) => outcome.skipped.is_empty(),
-    };
-    if !late {
-        return outcome;
-    }
-    eprintln!("{name}: {:?}; once more, slower", outcome.verdict);
-    run_at(SCALE_SLOW, name, source)
-}
-
-fn run_at(scale: f64, name: &str, source: &str) -> ScenarioOutcome {
     need::root();
     let scenario = Scenario::parse(name, source).expect("a scenario");
     let directory = tempfile::tempdir().expect("a temporary directory");
     let program = program();
     let mut report = |at, text: &str| eprintln!("{name} {at} {text}");
-    let outcome = scenario::run(&scenario.plan, directory.path(), program, scale, &mut report);
+    let outcome = scenario::run(&scenario.plan, directory.path(), program, SCALE, &mut report);
     outcome.expect("the laboratory works")
 }
 
@@ -89,8 +67,7 @@ fn pass(files: &[PathBuf]) {
     for file in files {
         let source = std::fs::read_to_string(file).expect("reads");
         let name = file.display().to_string();
-        let outcome = run(&name, &source);
-        passes(&name, &retry_if_too_slow(&name, &source, outcome));
+        passes(&name, &run(&name, &source));
     }
 }
 
@@ -117,21 +94,11 @@ fn checkers_pass(wanted: impl Fn(&str) -> bool) {
     let name_of = |file: &PathBuf| file.file_stem().expect("a file").display().to_string();
     files.retain(|file| wanted(&name_of(file)));
     assert!(!files.is_empty(), "there are such files");
-    let outcomes: Vec<_> = std::thread::scope(|scope| {
-        let run_one = |file: &PathBuf| {
-            let source = std::fs::read_to_string(file).expect("reads");
-            let name = name_of(file);
-            scope.spawn(move || {
-                let outcome = run(&name, &source);
-                (name, source, outcome)
-            })
-        };
-        let running: Vec<_> = files.iter().map(run_one).collect();
-        running.into_iter().map(|thread| thread.join().expect("a verdict")).collect()
+    std::thread::scope(|scope| {
+        for file in files.chunks(1) {
+            scope.spawn(|| pass(file));
+        }
     });
-    for (name, source, outcome) in outcomes {
-        passes(&name, &retry_if_too_slow(&name, &source, outcome));
-    }
 }
 
 /// The longest `t-chk` scenarios. Only the ignored soak test runs them.
@@ -161,7 +128,6 @@ fn a_cut_in_one_direction_is_survived_and_counted() {
         ]
     "#;
     let outcome = run("one-way", source);
-    let outcome = retry_if_too_slow("one-way", source, outcome);
     assert_eq!(outcome.verdict, ScenarioResult::Passed);
     assert!(outcome.acknowledged > 20, "{outcome:?}");
 }
