@@ -286,7 +286,8 @@ fn fail_start(site: &mut TriedSite<'_>, primary: usize) -> Result<()> {
     site.havre(primary, "swap")?;
     let note = shared.join(START_HAS_FAILED);
     site.until("the other node does not try to start", |_| Ok(note.exists()))?;
-    let stops = on_start_failure(site) == StartFailure::Stop;
+    let stops = on_start_failure(site) == StartFailure::Stop
+        && site.module.config.service.maxloop_retry.is_none();
     let end = if stops { State::Stop } else { State::Second };
     site.until("the application did not fail back to its original node", |site| {
         let serves = matches!(site.state(primary), Some(State::Alone | State::Prim));
