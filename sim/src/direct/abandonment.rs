@@ -77,7 +77,7 @@ impl Abandonments {
         let chance = Chance::new(direct.seed, DrawPurpose::Fault, direct.events);
         let is_drawn = self.count < ABANDONMENTS_MAX
             && (is_occasion && chance.below(0, RARITY) == 0
-                || !direct.roster.agrees() && chance.below(0, RARITY_IN_CHANGE) == 0);
+                || direct.roster.is_changing() && chance.below(0, RARITY_IN_CHANGE) == 0);
         let is_last = direct.ended && !direct.control.settled;
         if !(self.has_formed && (is_drawn || is_last) && direct.oracle().violations().is_empty()) {
             return;

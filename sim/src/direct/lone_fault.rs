@@ -11,7 +11,7 @@ use havre_core::effect::ModuleCommand;
 use super::{DirectEngine, event::SimulatedEvent, os::ApplicationState};
 use crate::{
     net::HostId,
-    plan::{PlanAction, Selector},
+    plan::{MembersStep, PlanAction, Selector},
     time::SimTime,
 };
 
@@ -25,6 +25,7 @@ const REBOOT_MAX: Duration = Duration::from_mins(5);
 pub(super) enum LoneFault {
     Switchover { from: HostId },
     ClientsLost { primary: HostId },
+    MembersChange { secondary: HostId },
     IdlePowerCut { secondary: HostId, at: SimTime, next_tag: u64 },
 }
 
@@ -48,6 +49,14 @@ impl LoneFault {
                 both: true,
                 net: Some(0),
             } if host == primary => Self::ClientsLost { primary },
+            PlanAction::Members {
+                step: MembersStep::SetWitness | MembersStep::SetAddress(_),
+                ..
+            } if HostId::DATA.contains(&primary) => {
+                let secondary =
+                    direct.roster.peer_of(primary).filter(|it| *it == primary.other())?;
+                return direct.is_calmly_protected().then_some(Self::MembersChange { secondary });
+            }
             _ => return None,
         };
         (direct.roster.is_fixed() && direct.is_calmly_protected()).then_some(fault)
@@ -63,6 +72,7 @@ impl LoneFault {
         let machine = |host: HostId| &direct.machines[host.index()];
         match self {
             Self::ClientsLost { primary } => Some(primary.other()),
+            Self::MembersChange { secondary } => (!direct.roster.agrees()).then_some(secondary),
             Self::Switchover { from } => {
                 (machine(from.other()).os.app == ApplicationState::Starting).then_some(from)
             }

@@ -103,8 +103,13 @@ impl DirectEngine<'_> {
         let hears = |from, to| (0..self.plan.setup.nets).any(|net| self.net.is_open(net, from, to));
         let peer_votes =
             peer.is_some_and(|it| self.is_sound(it) && hears(host, it) && hears(it, host));
-        // A new witness without a record looks like one that has lost its disk.
-        let witness_votes = self.witness_record().is_some_and(|it| it.generation.is_some())
+        // To a secondary, the successor of a dead witness at first looks like a witness that has
+        // lost its disk. A primary cannot rely on it if the peer has never heard of it.
+        let is_uninformed = self.witness_record().is_none_or(|it| it.generation.is_none())
+            && !self.is_sound(HostId::W)
+            && (self.record(host).is_some_and(|it| !it.was_primary)
+                || peer.is_some_and(|it| self.roster.lacks_newest(it)));
+        let witness_votes = !is_uninformed
             && self.roster.witness_for(host).is_some_and(|it| reaches(LinkProtocol::Udp, it));
         if !peer_votes && !witness_votes {
             return Some(UnavoidableWait::NoVote);

@@ -99,7 +99,8 @@ pub(super) fn lone_change(name: String, setup: ClusterSetup, draw: &mut DrawSequ
         4 => vec![(proposer, AddNode), (proposer, Place(Primary, Spare))],
         _ => vec![(Secondary, Destroy), (Primary, ReplaceNode(Selector::Host(HostId::B)))],
     };
-    let (mut steps, mut at) = (pair_steps(), FIRST_CHANGE_US);
+    // The oracle is strictest about a pair that has been calm for a while.
+    let (mut steps, mut at) = (pair_steps(), 2 * FIRST_CHANGE_US);
     for (who, step) in changes {
         steps.push(timed(at, PlanAction::Members { who, step, also_removed: None }));
         at += micros(setup.timeout) * 2 + 5_000_000;

@@ -33,6 +33,18 @@ impl MachineRoster {
             })
     }
 
+    /// Returns whether a node is in the middle of a change.
+    pub(in crate::direct) fn is_changing(&self) -> bool {
+        let mut nodes = self.machines.values().filter(|it| it.id != NodeId::WITNESS && !it.is_dead);
+        nodes.any(|it| it.record.next.is_some() || !it.record.is_settled)
+    }
+
+    pub(in crate::direct) fn lacks_newest(&self, host: HostId) -> bool {
+        self.machines
+            .get(&host)
+            .is_some_and(|it| it.record.newest().id() < self.newest().history.id)
+    }
+
     /// Returns what a membership change is waiting for on a node.
     pub(in crate::direct) fn waiting_for(&self, host: HostId) -> Option<&str> {
         self.machines.get(&host)?.driver.changes.as_ref()?.waiting_for()
