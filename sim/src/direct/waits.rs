@@ -106,10 +106,9 @@ impl DirectEngine<'_> {
         // To a secondary, the successor of a dead witness at first looks like a witness that has
         // lost its disk. A primary cannot rely on it if the peer has never heard of it.
         let is_uninformed = self.witness_record().is_none_or(|it| it.generation.is_none())
-            && !self.is_sound(HostId::W)
-            && (self.record(host).is_some_and(|it| !it.was_primary)
-                || peer.is_some_and(|it| self.roster.lacks_newest(it)));
-        let witness_votes = !is_uninformed
+            && self.record(host).is_some_and(|it| !it.was_primary);
+        let is_unknown = peer.is_some_and(|it| self.roster.lacks_newest(it));
+        let witness_votes = (self.is_sound(HostId::W) || !(is_uninformed || is_unknown))
             && self.roster.witness_for(host).is_some_and(|it| reaches(LinkProtocol::Udp, it));
         if !peer_votes && !witness_votes {
             return Some(UnavoidableWait::NoVote);
