@@ -173,9 +173,9 @@ fn random_plans_find_the_planted_bugs_that_only_leave_the_application_down() {
         Mutant::IdleStaysNotFlushed,
         Mutant::ClientNetworkIgnored,
         Mutant::WitnessIgnoresHistory,
-        Mutant::HeldNodeKeepsData,
         Mutant::LastManStops,
         Mutant::NeverRejoins,
+        Mutant::HeldNodeKeepsData,
     ] {
         let stays_down =
             |bug, seed| run(recipe, bug, seed).violated().contains(&Property::ComesBack);

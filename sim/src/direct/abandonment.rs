@@ -149,7 +149,9 @@ impl DirectEngine<'_> {
             }
             let should_serve = |host: &HostId| {
                 let excuses = |wait| heir != Some(*host) || wait == UnavoidableWait::NoVote;
-                self.could_serve(*host)
+                // A primary that has lost its clients had no reason to write without its heir.
+                let is_owed = heir == Some(*host) && victim.is_none() && self.is_fit(*host);
+                (is_owed || self.could_serve(*host))
                     && !self.awaits_settings(*host)
                     && (last_man == Some(*host)
                         || !self.unavoidable_wait(*host).is_some_and(excuses))

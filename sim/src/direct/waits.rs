@@ -66,10 +66,13 @@ impl DirectEngine<'_> {
     }
 
     pub(super) fn could_serve(&self, host: HostId) -> bool {
+        self.is_fit(host) && self.has_all_data(host)
+    }
+
+    pub(super) fn is_fit(&self, host: HostId) -> bool {
         self.is_sound(host)
             && self.net.connects(LinkProtocol::Tcp, HostId::C, host)
             && self.has_prerequisites(host)
-            && self.has_all_data(host)
     }
 
     /// Returns whether the nodes' settings differ, and this node does not have the only current
