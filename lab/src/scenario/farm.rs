@@ -70,9 +70,11 @@ pub(super) fn module(
     scale: f64,
 ) -> ModuleSpec {
     let server = WebServer::Own(program.to_owned());
+    // The filters are polled, so a scenario must be able to make a restart last.
+    let seconds = Duration::from_micros(setup.script_us.0).as_secs_f64() * scale;
     let scripts = server.scripts(false).into_iter().map(|(name, text)| {
         let kind = name.trim_end_matches("_both").to_owned();
-        (name, format!("#!/bin/sh\n{SCRIPTS}\ntake {kind}\n{text}"))
+        (name, format!("#!/bin/sh\n{SCRIPTS}\ntake {kind}\nsleep {seconds:.3}\n{text}"))
     });
     let names = setup.nodes().into_iter().map(|host| host.name().to_owned());
     let timeout_pulses = setup.timeout.as_millis() / setup.pulse.as_millis().max(1);
