@@ -263,6 +263,8 @@ mutants! {
     ResyncUndoesConsent,
     /// A primary does not become the last man standing before its dead witness is replaced.
     LayoutPartsLate,
+    /// A working witness is given up before its successor has replied.
+    LayoutTrustsSilentWitness,
     /// A mirror parts for a change of witness, although the witness could be retired.
     LayoutRetiresNoWitness,
     /// A node accepts the lease of a retired witness.

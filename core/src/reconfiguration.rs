@@ -26,6 +26,7 @@
 //!
 //! Two kinds of mirror neither part nor are held, so they survive the death of their primary: one
 //! that keeps its voters, and one that has *retired* its witness (`module/mirror/retirement.rs`).
+//! A working witness is given up only after its successor has replied to both nodes.
 //!
 //! The driver carries out the actions in order. `Survey`, `Persist` and `Switch` are always the
 //! last action of a step, and the next input must be their result.
@@ -43,7 +44,10 @@ use serde::{Deserialize, Serialize};
 use self::voting::{AskedVote, EarlyParting, Proposal};
 pub use self::voting::{ChangeRefusal, missing_address, witness_reply};
 use crate::{
-    config::layout::{ClusterLayout, LayoutEdit, LayoutEditError, LayoutId},
+    config::{
+        cluster::ClusterConfig,
+        layout::{ClusterLayout, LayoutEdit, LayoutEditError, LayoutId},
+    },
     effect::{ModuleCommand, ModuleSetup, NodeRestraint, WitnessChange},
     ids::{ModuleId, NodeId},
     machine::{Machine, Out},
@@ -289,12 +293,21 @@ impl Reconfiguration {
         &self.record
     }
 
-    /// Returns the address that a change gives the present witness. Messages about the change must
-    /// go there too, because the witness may have lost its previous address already.
-    pub fn next_witness_address(&self) -> Option<&str> {
-        let next = &self.proposal.as_ref().map_or(self.record.newest(), |it| &it.layout).0;
-        let witness = next.witness.as_ref()?;
-        next.shares_member(&self.running.0, NodeId::WITNESS).then_some(&witness.addr)
+    /// Returns the layout of a change that adds, replaces or moves the witness. Messages about the
+    /// change must go to the witness of that layout too, and its replies must be accepted.
+    pub fn layout_of_next_witness(&self) -> Option<&ClusterConfig> {
+        let stays = |it: &&ClusterConfig| it.shares_member(&self.running.0, NodeId::WITNESS);
+        // A witness that moves must vote, whereas a new one joins only after the commit.
+        let proposed = self.proposal.as_ref().map(|it| &it.layout.0).filter(stays);
+        let next = proposed.unwrap_or(&self.record.newest().0);
+        let differs = !stays(&next) || next.witness != self.running.0.witness;
+        (differs && next.witness.is_some()).then_some(next)
+    }
+
+    /// Returns whether the newest layout has a witness that the layout in use lacks.
+    fn gets_new_witness(&self) -> bool {
+        let newest = &self.record.newest().0;
+        newest.witness.is_some() && !newest.shares_member(&self.running.0, NodeId::WITNESS)
     }
 
     /// Returns the last known progress of a member with the newest layout.
@@ -338,7 +351,8 @@ impl Reconfiguration {
     }
 
     fn report_to_all(&mut self, now: Instant, out: &mut Out<ReconfigurationAction>) {
-        let members = self.reachable(self.record.newest());
+        let mut members = self.reachable(self.record.newest());
+        members.extend(self.gets_new_witness().then_some(NodeId::WITNESS));
         members.iter().for_each(|member| self.report(*member, true, out));
         let is_behind = |member: &NodeId| self.stage_of(*member) < LayoutStage::Applied;
         let is_urgent = self.is_changing() || members.iter().any(is_behind);
@@ -371,7 +385,7 @@ impl Reconfiguration {
                 if id == newest {
                     let known = self.others.entry(from).or_insert(stage);
                     *known = stage.max(*known);
-                } else if id < newest {
+                } else if id < newest && (is_node || !self.gets_new_witness()) {
                     self.others.remove(&from);
                 }
                 if wants_reply {
@@ -421,6 +435,9 @@ impl Reconfiguration {
             self.restraint.unaffected.clear();
         }
         (self.record, self.step_at) = (record, now);
+        if self.stage == LayoutStage::Unknown && self.gets_new_witness() {
+            self.report_at = now;
+        }
     }
 }
 

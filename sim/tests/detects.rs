@@ -167,6 +167,7 @@ fn random_plans_find_the_planted_bugs_that_only_leave_the_application_down() {
         Mutant::NeverRetries,
         Mutant::RoleNotLent,
         Mutant::LayoutPartsLate,
+        Mutant::LayoutTrustsSilentWitness,
         Mutant::LayoutRetiresNoWitness,
         Mutant::IdlePrimaryOutdates,
         Mutant::OutdatedSettingsBlock,

@@ -61,6 +61,7 @@ fn scenarios_expose_the_other_planted_bugs_in_membership_changes() {
     let files = [
         (Mutant::LayoutHoldsNothing, "partition-between-two-witnesses"),
         (Mutant::LayoutKeepsOldData, "failover-after-the-vote"),
+        (Mutant::LayoutTrustsSilentWitness, "new-witness-is-unreachable"),
         (Mutant::LayoutPartsLate, "secondary-dies-while-witness-moves"),
         (Mutant::LayoutKeepsRetiredWitness, "partition-while-the-witness-retires"),
         (Mutant::LayoutRivalAccepted, "two-administrators"),

@@ -118,6 +118,35 @@ impl Reconfiguration {
         })
     }
 
+    /// Returns why this node must keep its present layout for now.
+    fn obstacle(&self, survey: &NodeSurvey) -> Option<String> {
+        survey.obstacle.clone().or_else(|| self.silent_new_witness(survey))
+    }
+
+    /// Describes a new witness that has never replied, if a mirror would depend on it.
+    fn silent_new_witness(&self, survey: &NodeSurvey) -> Option<String> {
+        let newest = self.record.newest();
+        let witness = newest.0.witness.as_ref()?;
+        // A new peer joins with the new witness, and a second copy matters more than a vote.
+        let would_use = |it: AffectedModule<'_>| {
+            it.module.after.config.quorum == QuorumPolicy::Lease && !it.gets_new_peer
+        };
+        let must_wait = self.gets_new_witness()
+            && self.stage_of(NodeId::WITNESS) == LayoutStage::Unknown
+            && self.stage == LayoutStage::Unknown
+            && !self.record.has_parted
+            && self.affected(survey, newest).any(would_use)
+            && !mutant::active(Mutant::LayoutTrustsSilentWitness);
+        must_wait.then(|| {
+            format!(
+                "waiting for a reply of the new witness at {}, UDP port {}; nothing changes until \
+                 then. Check its address and firewall. If `havre setup` on that machine still \
+                 shows a setup code, it has not joined: run `havre cluster set-witness` again",
+                witness.addr, witness.port
+            )
+        })
+    }
+
     /// Tells the other members that this node obeys the restraint, which the survey has shown. Also
     /// releases the modules that have the same voters under every layout that a node may use.
     fn confirm_storing(
@@ -127,7 +156,7 @@ impl Reconfiguration {
         out: &mut Out<ReconfigurationAction>,
     ) {
         // While this node cannot use the layout, the others must not give up their protection.
-        if survey.obstacle.is_none() || self.record.has_parted || self.must_switch() {
+        if self.obstacle(survey).is_none() || self.record.has_parted || self.must_switch() {
             self.reach(now, LayoutStage::Stored, out);
         }
         if !self.must_switch() {
@@ -175,7 +204,7 @@ impl Reconfiguration {
         let newest = self.record.newest().clone();
         let mut affected: Vec<AffectedModule<'_>> = self.affected(survey, &newest).collect();
         let is_applied = self.must_switch();
-        let obstacle = survey.obstacle.clone().or_else(|| self.blocker(&affected, out));
+        let obstacle = self.obstacle(survey).or_else(|| self.blocker(&affected, out));
         if let Some(reason) = obstacle.filter(|_| !is_applied) {
             if !self.record.has_parted {
                 self.restraint.parted.clear();

@@ -298,11 +298,29 @@ impl Sealer {
     /// # Errors
     /// The message is too large for a datagram.
     pub fn seal(&mut self, to: NodeId, message: &Message) -> Result<Vec<u8>, MessageTooLarge> {
-        let content = frame::encode(self.version_for(to), message)?;
+        self.seal_as(self.version_for(to), to, message)
+    }
+
+    /// Seals for a machine that will succeed `to`, and that may run an older release than `to`.
+    pub(crate) fn seal_for_successor(
+        &mut self,
+        to: NodeId,
+        message: &Message,
+    ) -> Result<Vec<u8>, MessageTooLarge> {
+        self.seal_as(self.ours.oldest, to, message)
+    }
+
+    fn seal_as(
+        &mut self,
+        version: u8,
+        to: NodeId,
+        message: &Message,
+    ) -> Result<Vec<u8>, MessageTooLarge> {
+        let content = frame::encode(version, message)?;
         self.counter += 1;
         let from = self.identity.node;
         let header = DatagramHeader {
-            version: self.version_for(to),
+            version,
             newest: self.ours.newest,
             ..DatagramHeader::new(self.identity.cluster, from, to, self.run, self.counter)
         };

@@ -48,7 +48,7 @@ use crate::{
     network::seal::{Rejected, Sealer},
     node::{
         journal::InputJournal,
-        net::{Datagram, Net, Peers},
+        net::{Datagram, Net, PROBE_LINK, Peers},
         os::Os,
     },
 };
@@ -89,6 +89,8 @@ struct Agent<M, N, O> {
     rejections: Rejections,
     identity: IdentityCheck,
     reconfiguration: Option<ReconfigurationSink>,
+    /// Opens the replies of the witness that a membership change brings. It seals nothing.
+    next_witness: Option<Sealer>,
 }
 
 /// Runs a node until [`Inbox::stop`] is called or every [`Inbox`] is dropped. Effects that are
@@ -128,6 +130,7 @@ where
         rejections: Rejections::default(),
         identity: IdentityCheck::new(config.incarnation),
         reconfiguration: None,
+        next_witness: None,
     };
     let now = agent.os.now();
     agent.check_identity(now);
@@ -277,6 +280,7 @@ where
 
     fn received(&mut self, now: Instant, datagram: &Datagram) -> bool {
         match self.admit(now, datagram) {
+            Err(Rejected::Seal) if self.passes_on_next_witness(datagram) => {}
             Ok(None) => return self.identity.outcome().is_ok(),
             Ok(Some((from, message))) => {
                 let link = datagram.link;
@@ -295,6 +299,17 @@ where
                     self.other_key(now, datagram);
                 }
             }
+        }
+        true
+    }
+
+    /// Returns whether a datagram comes from a witness that is not in use yet. Only its messages
+    /// about the membership change count.
+    fn passes_on_next_witness(&mut self, datagram: &Datagram) -> bool {
+        let opened = self.next_witness.as_mut().map(|it| it.open(&datagram.bytes));
+        let Some(Ok((NodeId::WITNESS, message))) = opened else { return false };
+        if let (Message::Reconfiguration(message), Some(sink)) = (message, &self.reconfiguration) {
+            let _ = sink.try_send((NodeId::WITNESS, message));
         }
         true
     }
@@ -339,6 +354,12 @@ where
             }
             Some(InboxMessage::Subscribe(sink)) => {
                 self.reconfiguration = Some(sink);
+                true
+            }
+            Some(InboxMessage::ExpectWitness(layout)) => {
+                self.net.expect_witness(layout.as_ref().and_then(|it| it.witness.as_ref()));
+                let identity = layout.map(|it| self.sealer.identity().clone().with_arrivals(&it));
+                self.next_witness = identity.map(|it| Sealer::new(it, self.sealer.run()));
                 true
             }
             Some(InboxMessage::Volume { module, event }) => {
@@ -425,10 +446,15 @@ where
         trace!(%now, %to, ?route, ?message, "send");
         let mut places = self.peers.along(to, route);
         if to == NodeId::WITNESS && matches!(message, Message::Reconfiguration(_)) {
-            places.extend(self.peers.moving_witness());
+            // No other message may go there, because two machines must never grant leases.
+            places.extend(self.net.next_witness().into_iter().map(|at| (PROBE_LINK, at)));
         }
         for (link, address) in places {
-            match self.sealer.seal(to, message) {
+            let sealed = match link {
+                PROBE_LINK => self.sealer.seal_for_successor(to, message),
+                _ => self.sealer.seal(to, message),
+            };
+            match sealed {
                 Ok(bytes) => self.identity.send(&self.net, link, address, bytes),
                 Err(error) => {
                     let kind = EventKind::Failure(error.to_string());

@@ -9,7 +9,10 @@ mod whereabouts;
 
 use std::net::SocketAddr;
 
-use havre_core::{config::cluster::ClusterConfig, ids::LinkId};
+use havre_core::{
+    config::cluster::{ClusterConfig, WitnessAddress},
+    ids::LinkId,
+};
 
 pub use peers::Peers;
 pub use whereabouts::PeerAddresses;
@@ -71,6 +74,14 @@ pub trait Net {
 
     /// Continues with the networks and addresses of a new layout.
     fn switch_layout(&mut self, _cluster: &ClusterConfig) {}
+
+    /// Prepares [`PROBE_LINK`] for the address that a membership change gives the witness.
+    fn expect_witness(&mut self, _witness: Option<&WitnessAddress>) {}
+
+    /// Returns the addresses of the expected witness, as far as its name has been resolved.
+    fn next_witness(&self) -> Vec<SocketAddr> {
+        Vec::new()
+    }
 
     fn own_addresses(&self) -> OwnAddresses {
         OwnAddresses::default()

@@ -54,11 +54,18 @@ struct JoinedMachine {
     /// Set for a witness that has lost its earlier addresses.
     only_address: Option<String>,
     is_dead: bool,
+    has_heard_new_witness: bool,
     misled_since: Option<SimTime>,
     driver: driver::ChangeDriver,
 }
 
 impl JoinedMachine {
+    /// Returns the layout with whose witness this machine also exchanges such a message.
+    fn next_witness(&self, of: &Message) -> Option<&ClusterConfig> {
+        let layout = self.driver.changes.as_ref()?.layout_of_next_witness();
+        layout.filter(|_| matches!(of, Message::Reconfiguration(_)))
+    }
+
     fn is_in(&self, cluster: &ClusterConfig) -> bool {
         cluster.shares_member(&self.joined_with.0, self.id)
     }
@@ -94,6 +101,7 @@ impl MachineRoster {
             fetched: Vec::new(),
             only_address: None,
             is_dead: false,
+            has_heard_new_witness: false,
             misled_since: None,
             driver: driver::ChangeDriver::default(),
         };
@@ -156,6 +164,13 @@ impl MachineRoster {
         self.host_in(self.newest(), NodeId::WITNESS).filter(is_there)
     }
 
+    /// Returns whether the first witness has a successor that a founding node has never heard.
+    pub(super) fn has_unheard_witness(&self) -> bool {
+        !self.has(HostId::W)
+            && self.newest().witness.is_some()
+            && HostId::DATA.iter().any(|host| !self.machines[host].has_heard_new_witness)
+    }
+
     /// Returns whether a host is a member under the newest layout.
     pub(super) fn has(&self, host: HostId) -> bool {
         self.is_fixed() || self.machines.get(&host).is_some_and(|it| it.is_in(self.newest()))
@@ -181,14 +196,16 @@ impl MachineRoster {
         of: &Message,
     ) -> Vec<HostId> {
         let sender = &self.machines[&from];
-        let further = match (to, of, &sender.driver.changes) {
-            (NodeId::WITNESS, Message::Reconfiguration(_), Some(it)) => it.next_witness_address(),
-            (NodeId::WITNESS, ..) => None,
+        let next = sender.next_witness(of).filter(|_| to == NodeId::WITNESS);
+        let further = match to {
+            NodeId::WITNESS => next.and_then(|it| address_of(it, net, to)),
             _ => sender.driver.heard_at.get(&(net, to)).map(String::as_str),
         };
         let addresses = [address_of(&sender.running, net, to), further];
         let is_there = |it: &JoinedMachine| match (to, &it.only_address) {
-            (NodeId::WITNESS, None) => it.is_in(&sender.running),
+            (NodeId::WITNESS, None) => {
+                it.is_in(&sender.running) || next.is_some_and(|next| it.is_in(next))
+            }
             (_, Some(only)) => addresses.contains(&Some(only)),
             _ => addresses.contains(&address_of(&it.running, net, to)),
         };
@@ -197,7 +214,13 @@ impl MachineRoster {
 
     /// Returns the node ID of a datagram's sender, if `host` has the keys of that very machine and
     /// expects its address.
-    pub(super) fn admit(&mut self, host: HostId, net: u8, from: HostId) -> Option<NodeId> {
+    pub(super) fn admit(
+        &mut self,
+        host: HostId,
+        net: u8,
+        from: HostId,
+        of: &Message,
+    ) -> Option<NodeId> {
         if self.is_fixed() {
             return self.id_of(from);
         }
@@ -206,7 +229,10 @@ impl MachineRoster {
         let expected = [&it.running, &it.record.newest().0].map(|it| address_of(it, net, id));
         let is_expected =
             expected.contains(&Some(&source)) || [it.id, id].contains(&NodeId::WITNESS);
-        (sender.is_in(&it.running) && is_expected).then(|| {
+        let is_next =
+            id == NodeId::WITNESS && it.next_witness(of).is_some_and(|it| sender.is_in(it));
+        (sender.is_in(&it.running) && is_expected || is_next).then(|| {
+            self.at(host).has_heard_new_witness |= id == NodeId::WITNESS && from != HostId::W;
             self.at(host).driver.heard_at.insert((net, id), source);
             id
         })

@@ -204,7 +204,7 @@ impl DirectEngine<'_> {
     }
 
     pub(super) fn receive(&mut self, host: HostId, net: u8, from: HostId, message: Message) {
-        let Some(from) = self.roster.admit(host, net, from) else { return };
+        let Some(from) = self.roster.admit(host, net, from, &message) else { return };
         if let Message::Reconfiguration(message) = message {
             return self.layout_message(host, from, message);
         }

@@ -106,14 +106,16 @@ impl DirectEngine<'_> {
         let hears = |from, to| (0..self.plan.setup.nets).any(|net| self.net.is_open(net, from, to));
         let peer_votes =
             peer.is_some_and(|it| self.is_sound(it) && hears(host, it) && hears(it, host));
-        // To a secondary, the successor of a dead witness at first looks like a witness that has
-        // lost its disk. A primary cannot rely on it if the peer has never heard of it.
+        // The successor of a silent witness cannot vote while the peer may still use the old one.
         let is_uninformed = self.witness_record().is_none_or(|it| it.generation.is_none())
             && self.record(host).is_some_and(|it| !it.was_primary);
         let is_unknown = peer.is_some_and(|it| self.roster.lacks_newest(it));
         let witness_votes = (self.is_sound(HostId::W) || !(is_uninformed || is_unknown))
             && self.roster.witness_for(host).is_some_and(|it| reaches(LinkProtocol::Udp, it));
-        if !peer_votes && !witness_votes {
+        // A working witness must not be given up for one that a node has never heard.
+        let predecessor_votes =
+            self.roster.has_unheard_witness() && reaches(LinkProtocol::Udp, HostId::W);
+        if !peer_votes && !witness_votes && !predecessor_votes {
             return Some(UnavoidableWait::NoVote);
         }
         if peer.is_some_and(|it| reaches(LinkProtocol::Tcp, it)) {

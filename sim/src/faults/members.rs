@@ -101,6 +101,12 @@ pub(super) fn lone_change(name: String, setup: ClusterSetup, draw: &mut DrawSequ
     };
     // The oracle is strictest about a pair that has been calm for a while.
     let (mut steps, mut at) = (pair_steps(), 2 * FIRST_CHANGE_US);
+    if changes == [(proposer, SetWitness)] && draw.one_in(2) {
+        // A firewall hides the new witness from one node or from both.
+        let newcomer = setup.mirror_nodes().nth(2).expect("the setup has new machines");
+        let (from, to) = (Selector::Host(newcomer), draw.pick(&[Primary, Secondary, Nodes]));
+        steps.push(timed(FIRST_CHANGE_US, PlanAction::Cut { from, to, both: true, net: None }));
+    }
     for (who, step) in changes {
         steps.push(timed(at, PlanAction::Members { who, step, also_removed: None }));
         at += micros(setup.timeout) * 2 + 5_000_000;

@@ -20,7 +20,7 @@ use std::{
 };
 
 use havre_core::{
-    config::cluster::ClusterConfig,
+    config::cluster::{ClusterConfig, WitnessAddress},
     ids::{LinkId, NodeId},
 };
 use socket2::{Domain, Socket as Socket2, Type};
@@ -290,6 +290,15 @@ impl Net for UdpNet {
         self.first.set(0);
         self.look_at.set(Instant::now() + RETRY_PERIOD);
         self.refresh();
+    }
+
+    fn expect_witness(&mut self, witness: Option<&WitnessAddress>) {
+        self.lans.iter_mut().for_each(|lans| lans.expected_witness = witness.cloned());
+        self.refresh();
+    }
+
+    fn next_witness(&self) -> Vec<SocketAddr> {
+        self.lans.as_ref().map(LocalNetworks::next_witness).unwrap_or_default()
     }
 
     fn send(&self, link: LinkId, to: SocketAddr, bytes: &[u8]) {

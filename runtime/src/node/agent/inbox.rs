@@ -26,6 +26,7 @@ pub(super) enum InboxMessage {
     Checked { module: ModuleId, checker: CheckerId, finding: Finding },
     Send { to: NodeId, message: Message },
     Subscribe(ReconfigurationSink),
+    ExpectWitness(Option<Box<ClusterConfig>>),
     Stop,
 }
 
@@ -110,6 +111,11 @@ impl Inbox {
     /// Sends a datagram to a member on all networks. Does nothing if the agent has exited.
     pub(crate) fn send(&self, to: NodeId, message: Message) {
         let _ = self.sender.send(InboxMessage::Send { to, message });
+    }
+
+    /// Exchanges the messages of a membership change with the witness of this layout too.
+    pub(crate) fn expect_witness(&self, layout: Option<ClusterConfig>) {
+        let _ = self.sender.send(InboxMessage::ExpectWitness(layout.map(Box::new)));
     }
 
     /// Returns the messages of membership changes that arrive from now on. If more than `limit` are

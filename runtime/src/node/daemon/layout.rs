@@ -151,14 +151,12 @@ impl LayoutDriver {
         publish: watch::Sender<LayoutProgress>,
     ) -> Result<(), AgentGone> {
         let mut messages = self.inbox.reconfiguration_messages(WAITING_MAX);
-        let (mut out, mut decisions) = (Out::new(), BTreeMap::new());
+        let (mut out, mut decisions, mut expected) = (Out::new(), BTreeMap::new(), None);
         loop {
             let newest = &machine.record().newest().0;
             newest
                 .node_ids()
                 .for_each(|node| self.peers.expect(node, literals(newest, node, |it| &it.addr)));
-            let witness = machine.next_witness_address().and_then(literal);
-            self.peers.expect(NodeId::WITNESS, Vec::from_iter(witness));
             let rest = machine.deadline().map(|at| at.since((self.clock)()));
             let input = tokio::select! {
                 biased;
@@ -178,6 +176,10 @@ impl LayoutDriver {
             }
             let mut actions: VecDeque<_> = out.drain().collect();
             while let Some(action) = actions.pop_front() {
+                if machine.layout_of_next_witness() != expected.as_ref() {
+                    expected = machine.layout_of_next_witness().cloned();
+                    self.inbox.expect_witness(expected.clone());
+                }
                 if let Some(result) = self.perform(action, &mut decisions).await? {
                     machine.handle((self.clock)(), result, &mut out);
                     actions.extend(out.drain());

@@ -163,15 +163,6 @@ impl Peers {
         found
     }
 
-    /// Returns where the witness will be after a membership change, unless it is there already.
-    /// Only messages about that change may be sent there, because two machines must never grant
-    /// leases.
-    pub fn moving_witness(&self) -> Option<(LinkId, SocketAddr)> {
-        let next = *self.members().get(&NodeId::WITNESS)?.expected.first()?;
-        let present = *self.table().get(&(NodeId::WITNESS, LinkId::WITNESS))?.addresses.first()?;
-        (present.ip() != next).then_some((LinkId::WITNESS, SocketAddr::new(next, present.port())))
-    }
-
     /// Returns the addresses of a member on all networks.
     pub fn addresses(&self, node: NodeId) -> Vec<IpAddr> {
         let links: Vec<LinkId> = self

@@ -9,7 +9,7 @@ use std::{
 };
 
 use havre_core::{
-    config::cluster::ClusterConfig,
+    config::cluster::{ClusterConfig, WitnessAddress},
     ids::{LinkId, NodeId},
 };
 
@@ -87,6 +87,8 @@ pub(super) struct LocalNetworks {
     heard: RefCell<BTreeMap<(NodeId, LinkId), u32>>,
     /// The total number of checks in which the witness did not reply.
     unanswered: Cell<u32>,
+    /// Where the witness will be after a membership change.
+    pub(super) expected_witness: Option<WitnessAddress>,
 }
 
 /// The result of one check.
@@ -163,8 +165,20 @@ impl LocalNetworks {
         self.lans.iter().find(|lan| lan.id == link).map_or("?", |lan| &lan.name)
     }
 
+    pub(super) fn next_witness(&self) -> Vec<SocketAddr> {
+        let Some(witness) = &self.expected_witness else { return Vec::new() };
+        let addresses = match Host::of(&witness.addr) {
+            Host::Address(addr) => vec![addr],
+            Host::Name(name) => {
+                self.names.start_lookup(&name);
+                self.names.known(&name).addresses
+            }
+        };
+        addresses.into_iter().map(|addr| SocketAddr::new(addr, witness.port)).collect()
+    }
+
     /// Returns the network of each socket. Every network has two sockets, one for each IP family.
-    /// The last two sockets are for the probes that detect a cloned machine.
+    /// The last two sockets are for the probes that detect a cloned machine or greet a witness.
     pub(super) fn sockets(&self) -> impl Iterator<Item = LinkId> {
         self.lans.iter().map(|lan| lan.id).chain([PROBE_LINK]).flat_map(|link| [link; 2])
     }
@@ -180,7 +194,8 @@ impl LocalNetworks {
         let own = self.configured_addresses(has);
         let mut locals = vec![None; self.lans.len() * 2];
         locals.extend([true, false].map(|is_v4| {
-            let is_needed = own.missing.iter().any(|missing| missing.is_ipv4() == is_v4);
+            let is_needed = self.expected_witness.is_some()
+                || own.missing.iter().any(|missing| missing.is_ipv4() == is_v4);
             let any = unspecified(is_v4);
             (is_needed && has(any)).then_some(SocketAddr::new(any, 0))
         }));
