@@ -257,6 +257,8 @@ mutants! {
     OutdatedSettingsBlock,
     /// An idle primary outdates a lost secondary at once.
     IdlePrimaryOutdates,
+    /// A failover outdates the lost primary before the application has started or written.
+    FailoverOutdatesAtOnce,
     /// A switchover needs a resync, although the copies are equal.
     NeverRejoins,
     /// A copy counts as current after a resync, although the peer can still use its consent.

@@ -27,14 +27,14 @@ const SEEDS: u64 = 600;
 pub(crate) const KNOWN: [(Mutant, u64); 28] = [
     (Mutant::LeaseOutlivesPromise, 1_003),
     (Mutant::NoBootHold, 1_173),
-    (Mutant::WitnessGrantsBeforeDurable, 1_215),
+    (Mutant::WitnessGrantsBeforeDurable, 1_144),
     (Mutant::WitnessForgetsLeases, 1_040),
     (Mutant::StandaloneBeforeCommit, 1_035),
     (Mutant::OutdatedMayPromote, 1_518),
     (Mutant::ConsentBeforeDurable, 1_518),
     (Mutant::MemoryCountsAsDisk, 1_009),
     (Mutant::LabelIgnored, 1_170),
-    (Mutant::ConsistentTooEarly, 1_036),
+    (Mutant::ConsistentTooEarly, 1_006),
     (Mutant::FenceKeepsAddress, 1_028),
     (Mutant::BackingCountsFromHearing, 1_042),
     (Mutant::HealNotAnnounced, 1_003),
@@ -42,7 +42,7 @@ pub(crate) const KNOWN: [(Mutant, u64); 28] = [
     (Mutant::ClearDirtyRegionsEarly, 1_002),
     (Mutant::AckBeforeReceipt, 1_003),
     (Mutant::InSyncBeforeFinalPass, 1_000),
-    (Mutant::FenceIgnored, 1_089),
+    (Mutant::FenceIgnored, 1_057),
     (Mutant::CaughtUpTooEarly, 1_008),
     (Mutant::PromoteWithoutDrain, 1_495),
     (Mutant::TargetDirtyRegionsIgnored, 1_010),
@@ -57,7 +57,7 @@ pub(crate) const KNOWN: [(Mutant, u64); 28] = [
 
 /// The bugs that random plans do not expose. They appear only if the module has checkers, or if a
 /// particular fault persists. Each bug is listed with a scenario that exposes it.
-const BY_SCENARIO: [(Mutant, &str); 39] = [
+const BY_SCENARIO: [(Mutant, &str); 40] = [
     (Mutant::NeverRejoins, "unattended/switchover-stays-in-sync"),
     (Mutant::ResyncUndoesConsent, "regressions/resync-after-a-consent"),
     (Mutant::NeverRetries, "unattended/start-fails-on-both-nodes"),
@@ -65,6 +65,7 @@ const BY_SCENARIO: [(Mutant, &str); 39] = [
     (Mutant::IdleStaysNotFlushed, "unattended/power-cut-while-idle"),
     (Mutant::OutdatedSettingsBlock, "unattended/outdated-node-has-other-settings"),
     (Mutant::IdlePrimaryOutdates, "unattended/primary-dies-while-the-secondary-reboots"),
+    (Mutant::FailoverOutdatesAtOnce, "unattended/failover-never-starts"),
     (Mutant::LastManStops, "unattended/last-man-keeps-running"),
     (Mutant::ClientNetworkIgnored, "unattended/card-of-the-primary-hangs"),
     (Mutant::HeldNodeKeepsData, "unattended/held-node-passes-its-data-on"),
@@ -170,6 +171,7 @@ fn random_plans_find_the_planted_bugs_that_only_leave_the_application_down() {
         Mutant::LayoutTrustsSilentWitness,
         Mutant::LayoutRetiresNoWitness,
         Mutant::IdlePrimaryOutdates,
+        Mutant::FailoverOutdatesAtOnce,
         Mutant::OutdatedSettingsBlock,
         Mutant::IdleStaysNotFlushed,
         Mutant::ClientNetworkIgnored,

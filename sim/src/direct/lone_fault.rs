@@ -23,10 +23,21 @@ const REBOOT_MAX: Duration = Duration::from_mins(5);
 /// The only event since the pair was last protected.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum LoneFault {
-    Switchover { from: HostId },
-    ClientsLost { primary: HostId },
-    MembersChange { secondary: HostId },
-    IdlePowerCut { secondary: HostId, at: SimTime, next_tag: u64 },
+    /// A switchover, or the failover after a power cut of the primary.
+    Takeover {
+        from: HostId,
+    },
+    ClientsLost {
+        primary: HostId,
+    },
+    MembersChange {
+        secondary: HostId,
+    },
+    IdlePowerCut {
+        secondary: HostId,
+        at: SimTime,
+        next_tag: u64,
+    },
 }
 
 impl LoneFault {
@@ -38,7 +49,10 @@ impl LoneFault {
             && at.since(ledger.last_ack()?.0).min(direct.steady_for()?) >= IDLE_MIN;
         let fault = match direct.plan.steps[*index].action {
             PlanAction::Command { command: ModuleCommand::Swap, .. } => {
-                Self::Switchover { from: primary }
+                Self::Takeover { from: primary }
+            }
+            PlanAction::PowerCut { who, .. } if direct.hosts(who, &[]) == [primary] => {
+                Self::Takeover { from: primary }
             }
             PlanAction::PowerCut { .. } if is_idle => {
                 Self::IdlePowerCut { secondary: primary.other(), at, next_tag: ledger.next_tag() }
@@ -73,7 +87,7 @@ impl LoneFault {
         match self {
             Self::ClientsLost { primary } => Some(primary.other()),
             Self::MembersChange { secondary } => (!direct.roster.agrees()).then_some(secondary),
-            Self::Switchover { from } => {
+            Self::Takeover { from } => {
                 (machine(from.other()).os.app == ApplicationState::Starting).then_some(from)
             }
             Self::IdlePowerCut { secondary, at, next_tag } => (!machine(secondary).powered

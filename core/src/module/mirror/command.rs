@@ -346,7 +346,7 @@ impl Mirror {
             // The stop scripts may issue barriers (such as `fsync`). A barrier cannot complete
             // until the deferred generation is recorded.
             MirrorMode::Promoting { .. } if self.deferred.is_some() => {
-                if !self.are_both_on_record() {
+                if !self.are_both_on_record() && !self.may_silent_peer_return() {
                     self.need_generation(now);
                 }
                 self.peer_lost_at = now;

@@ -1,6 +1,6 @@
 //! Delays the start of a new generation when this node is promoted. Once the generation begins, the
 //! peer's copy is outdated and the peer can no longer take over. The delay keeps a failover
-//! possible in case this node's disk fails while the application starts.
+//! possible in case this node fails while the application starts.
 //!
 //! During the delay, the application's barriers (such as `fsync`) are blocked. No new write is
 //! acknowledged, so the peer's copy stays complete. The generation is recorded at the first barrier
@@ -35,12 +35,15 @@ impl Mirror {
         generation: Generation,
         before: &[RecordChange],
     ) -> GenerationStart {
+        let is_peer_current = self.peer_has_equal_copy()
+            || self.are_both_on_record()
+            || self.may_silent_peer_return();
         let defers = self.settings.procedure_options.replicated
             && !generation.is_forced()
             && before.iter().all(|change| matches!(change, RecordChange::Epoch(_)))
             && self.runner.record_writer.durable().lineage.copy.is_whole()
             // A restarted daemon may not have heard its peer yet.
-            && (self.peer_has_equal_copy() || self.are_both_on_record() || self.is_reopening())
+            && (is_peer_current || self.is_reopening())
             && !mutant::active(Mutant::GenerationBegunEarly);
         self.deferred = defers.then_some(DeferredGeneration::Unneeded(generation));
         if defers { GenerationStart::Deferred } else { GenerationStart::AtOnce }
@@ -64,6 +67,15 @@ impl Mirror {
         self.reach.witness
             && self.restraint == Default::default()
             && self.shared_generation().is_some()
+    }
+
+    /// Returns whether a lost peer could take over again if the application never comes up here.
+    pub(super) fn may_silent_peer_return(&self) -> bool {
+        !self.peer.alive
+            && self.reach.witness
+            && self.restraint == Default::default()
+            && self.lineage().peer_in_sync
+            && !mutant::active(Mutant::FailoverOutdatesAtOnce)
     }
 
     /// Returns whether the peer can still take over. That requires that no write has been
