@@ -51,6 +51,8 @@ pub enum DependentNeed {
     BetterHere,
     ThisNode,
     Peer,
+    /// The dependent runs here, and its disk on the peer is full.
+    RoomOnlyHere,
 }
 
 impl DependentNeed {
@@ -59,7 +61,7 @@ impl DependentNeed {
     pub fn among(self, dependencies: &[NeighbourRole]) -> Self {
         let is_futile = dependencies.contains(&NeighbourRole::Follows { can_take_over: false });
         match self {
-            Self::Peer => self,
+            Self::Peer | Self::RoomOnlyHere => self,
             _ if is_futile => Self::Anywhere,
             Self::PerhapsThisNode if dependencies.contains(&NeighbourRole::Serves) => {
                 Self::EitherNode
@@ -77,6 +79,10 @@ impl Mirror {
 
     fn own_need(&self) -> DependentNeed {
         let Some(peer) = self.summary() else { return DependentNeed::Anywhere };
+        let is_peer_full = peer.fitness.is_some_and(|it| !it.has_room);
+        if self.application && is_peer_full && self.storage.lack_of_room().is_none() {
+            return DependentNeed::RoomOnlyHere;
+        }
         let waits = self.dependency.clone().is_some_and(|it| self.mode == MirrorMode::Waiting(it));
         let is_stranded = waits
             && self.runner.held.is_none()
@@ -126,7 +132,7 @@ impl Mirror {
             DependentNeed::BetterHere => HANDICAP_DELAY,
             DependentNeed::EitherNode => turn,
             DependentNeed::PerhapsThisNode => DOUBTFUL_DELAY,
-            DependentNeed::Anywhere | DependentNeed::Peer => return,
+            DependentNeed::Anywhere | DependentNeed::Peer | DependentNeed::RoomOnlyHere => return,
         };
         // While this application is starting, its dependents are rightly down.
         let may_move = self.summary().is_some_and(|it| it.phase == Phase::Ready && it.failover)

@@ -7,7 +7,9 @@
 
 use std::time::Duration;
 
-use super::{FollowingProgress, Mirror, MirrorAction, MirrorMode, SecondaryProgress};
+use super::{
+    DependentNeed, FollowingProgress, Mirror, MirrorAction, MirrorMode, SecondaryProgress,
+};
 use crate::{
     event::{Actor, Cause, EventKind, ModuleAction},
     machine::Out,
@@ -107,7 +109,10 @@ impl Mirror {
         // A silent network does not show which end has failed. The witness does.
         let is_cut_off = !self.reach.all_links && !self.reach.witness && peer.reaches_witness;
         let is_peer_cut_off = !self.reach.all_links && self.reach.witness && !peer.reaches_witness;
-        let full = self.storage.lack_of_room().filter(|_| !is_peer_cut_off);
+        // For modules that belong together, two nodes with one full disk each are equally bad.
+        let is_peer_as_bad =
+            is_peer_cut_off || self.need_of_dependents == DependentNeed::RoomOnlyHere;
+        let full = self.storage.lack_of_room().filter(|_| !is_peer_as_bad);
         let cut_off =
             || "this node reaches neither the witness nor all heartbeat networks".to_owned();
         full.map(|it| it.to_string()).or(is_cut_off.then(cut_off))
