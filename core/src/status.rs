@@ -24,7 +24,7 @@ pub use code::{Refusal, RefusalCode};
 pub use impediment::{Impediment, StorageTarget};
 pub use reason::{ReasonCode, StateReason};
 pub use refusal::{CommandRefusal, CommandStatus};
-pub use safeguards::{Arbiter, MirrorSafeguards};
+pub use safeguards::{Arbiter, ClientSilence, MirrorSafeguards};
 
 /// The state of a module on one node. The names are the same as in SafeKit.
 #[derive(
@@ -338,6 +338,9 @@ pub struct ModuleStatus {
     /// release does not report these facts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub safeguards: Option<MirrorSafeguards>,
+    /// Set while this node gets no reply on the network of the virtual IP.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub client_silence: Option<ClientSilence>,
 }
 
 impl ModuleStatus {

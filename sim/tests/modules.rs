@@ -278,13 +278,21 @@ fn a_dependent_takes_its_dependency_along_when_its_disk_is_full() {
 
 #[test]
 fn a_dependency_returns_to_a_dependent_whose_other_copy_cannot_be_resynchronised() {
-    dependent_pair().play(
+    let mut w = dependent_pair();
+    w.play(
         r#"
         disk = "b", fault = "data full"
         write = "a"
         expect = "a ALONE Ready", within = "20s"
         order = "a", module = "m2", do = "swap"
         expect = "m2 b PRIM Ready, a idle", within = "10s"
+        "#,
+    );
+    w.run_ms(5_000);
+    let cause = format!("{:?}", crate::verdict::verdict(&w, &[A, B]).cause);
+    assert!(cause.contains("DiskFull") || cause.contains("no space"), "{cause}");
+    w.play(
+        r#"
         expect = "m2 a PRIM Ready, a ALONE Ready", within = "40s"
         hold = "m2 a PRIM Ready, a runs", for = "60s"
         "#,

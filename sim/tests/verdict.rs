@@ -276,8 +276,44 @@ fn a_network_of_clients_that_is_dead_for_both_nodes_ends_the_protection() {
     });
     w.play("cut = 'a | all', net = 0\n cut = 'b | all', net = 0");
     w.run_ms(20_000);
-    assert_eq!(verdict(&w, &[A, B]).protection, Protection::Unprotected);
+    assert_eq!(verdict(&w, &[A, B]).protection, Protection::Unknown);
     w.play("heal = 'all'");
     w.run_ms(5_000);
     assert_eq!(verdict(&w, &[A, B]).protection, Protection::Protected);
+}
+
+#[test]
+fn a_full_disk_means_not_running_only_while_writes_fail() {
+    let mut pair = TestCluster::pair(mirror(Policy::Lease));
+    pair.play("load = 'off'\nafter = '1s', disk = 'nodes', fault = 'data full'");
+    pair.run_ms(8_000);
+    assert_verdict!(verdict(&pair, &[A, B]), Unprotected, Cause::Impeded { .. });
+    pair.play("load = 'on'");
+    pair.run_ms(8_000);
+    assert_verdict!(verdict(&pair, &[A, B]), NotRunning, Cause::Impeded { .. });
+    pair.play("disk = 'nodes', fault = 'healthy'");
+    pair.run_ms(8_000);
+    assert_verdict!(verdict(&pair, &[A, B]), Protected, _);
+}
+
+#[test]
+fn heartbeats_report_the_full_disk_of_a_node_that_cannot_be_queried() {
+    let mut pair = TestCluster::pair(mirror(Policy::Lease));
+    pair.play("disk = 'a', fault = 'data full'");
+    pair.run_ms(6_000);
+    assert_verdict!(verdict(&pair, &[B]), Unprotected, Cause::Impeded { .. });
+}
+
+#[test]
+fn an_application_that_no_client_reaches_is_not_called_running() {
+    let setup = ClusterSetup { nets: 2, unattended: true, ..mirror(Policy::Lease) };
+    let mut pair = TestCluster::pair(setup);
+    pair.play("cut = 'a | all', net = 0");
+    pair.run_ms(7_000);
+    assert_verdict!(verdict(&pair, &[A, B]), NotRunning, _);
+    pair.run_ms(1_000);
+    assert_verdict!(verdict(&pair, &[B]), Unprotected, Cause::Trouble { .. });
+    pair.play("cut = 'b | all', net = 0");
+    pair.run_ms(7_000);
+    assert_verdict!(verdict(&pair, &[A, B]), Unknown, Cause::Trouble { .. });
 }

@@ -19,6 +19,7 @@ use crate::{
     machine::Out,
     mutant::{self, Mutant},
     probe::{Finding, Probe},
+    status::ClientSilence,
     time::Instant,
     wire::message::ClientReach,
 };
@@ -30,11 +31,9 @@ const PERIOD: Duration = Duration::from_secs(2);
 /// How long a node must be cut off. If a network fails or returns for all nodes, they all notice
 /// that well within this time.
 const LASTING: Duration = Duration::from_secs(10);
+/// The verdict changes after this many probes in a row, so a single lost one raises no alarm.
+const SILENCES_MIN: u32 = 2;
 const OP_BIT: u64 = 1 << 45;
-pub(super) const CUT_OFF: &str = "no host on the network of the virtual IP replies, although \
-    another node gets replies; check the network interface, its switch port and its VLAN";
-const ALL_SILENT: &str =
-    "no host on the network of the virtual IP replies; check the switch and its VLAN";
 
 /// Sends the probes of one module.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -113,6 +112,8 @@ pub(super) struct ReachComparison {
     /// How many probes in a row have got no reply.
     silences: u32,
     cut_off_since: Option<Instant>,
+    /// Since when another node has reported silence, while this one gets replies.
+    better_off_since: Option<Instant>,
 }
 
 impl ReachComparison {
@@ -122,13 +123,21 @@ impl ReachComparison {
         self.own = own;
     }
 
-    /// Describes a lasting silence for the verdict, even if no other node is better off.
+    pub(super) fn silence(&self) -> Option<ClientSilence> {
+        let extent =
+            if self.seems_cut_off() { ClientSilence::ThisNode } else { ClientSilence::AllNodes };
+        (self.silences >= SILENCES_MIN).then_some(extent)
+    }
+
+    /// Describes a repeated silence for the verdict, even if no other node is better off.
     pub(super) fn problem(&self) -> Option<String> {
-        let text = if self.seems_cut_off() { CUT_OFF } else { ALL_SILENT };
-        (PERIOD.saturating_mul(self.silences) >= LASTING).then(|| text.to_owned())
+        self.silence().map(ClientSilence::problem)
     }
 
     pub(super) fn compare(&mut self, now: Instant, mut others: impl Iterator<Item = ClientReach>) {
+        let is_better =
+            self.own == ClientReach::Replies && others.any(|it| it == ClientReach::Silence);
+        self.better_off_since = is_better.then(|| self.better_off_since.unwrap_or(now));
         let is_worse = self.own == ClientReach::Silence
             && others.any(|it| it == ClientReach::Replies)
             && !mutant::active(Mutant::ClientNetworkIgnored);
@@ -137,6 +146,10 @@ impl ReachComparison {
 
     pub(super) fn seems_cut_off(&self) -> bool {
         self.cut_off_since.is_some()
+    }
+
+    pub(super) fn is_other_cut_off(&self, now: Instant) -> bool {
+        self.better_off_since.is_some_and(|since| now >= since + PERIOD * SILENCES_MIN)
     }
 
     pub(super) fn is_cut_off(&self, now: Instant) -> bool {

@@ -40,12 +40,12 @@ use crate::{
     membership::link::HeartbeatOutcome,
     module::{
         ModuleInput, ModuleStart,
-        client_network::{CUT_OFF, ReachComparison},
+        client_network::ReachComparison,
         record::{CommandNumbers, RecordWriter},
         runner::{ModuleKind, ProcedureRunner},
     },
     mutant::{self, Mutant},
-    status::{DrainState, Phase, State, StateReason, WaitReason},
+    status::{ClientSilence, DrainState, Phase, State, StateReason, WaitReason},
     time::Instant,
     wire::message::{ClientReach, FarmSummary},
 };
@@ -306,7 +306,10 @@ impl FarmModule {
         }
         let serving = self.roster.counted().filter(|(_, summary)| summary.ready);
         self.clients.compare(now, serving.map(|(_, summary)| summary.clients));
-        let cut_off = self.clients.is_cut_off(now).then(|| WaitReason::Address(CUT_OFF.to_owned()));
+        let cut_off = self
+            .clients
+            .is_cut_off(now)
+            .then(|| WaitReason::Address(ClientSilence::ThisNode.problem()));
         let wait_reason = self.runner.held.clone().or_else(|| self.conflict()).or(cut_off);
         match (&self.mode, wait_reason) {
             (FarmMode::Waiting(WaitReason::Address(_)), _) if self.evaluate_at.is_some() => {}

@@ -50,6 +50,7 @@ use crate::{
 
 mod checkpoint;
 mod closing;
+mod failures;
 mod foreground;
 mod peer;
 mod precopy;
@@ -175,6 +176,7 @@ pub struct ReplicationSource {
     /// Whether the module is about to continue without the target.
     has_dismissed: bool,
     reconnection: peer::Reconnection,
+    failures: failures::FailureStreak,
     connected: bool,
     /// The most recently negotiated version of the stream.
     protocol: u16,
@@ -219,6 +221,7 @@ impl ReplicationSource {
             reports_activity: false,
             has_dismissed: false,
             reconnection: peer::Reconnection::Unplanned,
+            failures: Default::default(),
             connected: false,
             protocol: 0,
             session: 0,
@@ -324,7 +327,13 @@ impl ReplicationSource {
             false => self.received_at.max(self.durable_at),
         };
         let waited = if waits { now.since(heard) } else { Duration::ZERO };
-        Outcome::Source(SourceActivity { position: self.window.last(), waited, unreceived })
+        let failing = self.failures.length(now);
+        Outcome::Source(SourceActivity {
+            position: self.window.last(),
+            waited,
+            unreceived,
+            failing,
+        })
     }
 
     /// Returns the number of the application's requests that have not completed.

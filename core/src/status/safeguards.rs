@@ -17,6 +17,31 @@ pub enum Arbiter {
     Witness,
 }
 
+/// Which nodes get no reply from any host on the network of the virtual IP.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum ClientSilence {
+    /// Another node gets replies, so the clients cannot reach this node.
+    ThisNode,
+    /// No node is known to get a reply. The network may be down, or merely have no other host.
+    AllNodes,
+}
+
+impl ClientSilence {
+    pub fn problem(self) -> String {
+        let text = match self {
+            Self::ThisNode => {
+                "no host on the network of the virtual IP replies, although another node gets \
+                 replies; check the network interface, its switch port and its VLAN"
+            }
+            Self::AllNodes => {
+                "no host on the network of the virtual IP replies; check the switch and its VLAN"
+            }
+        };
+        text.to_owned()
+    }
+}
+
 /// One node's settings and detected problems, as far as they affect a failover.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MirrorSafeguards {
@@ -50,6 +75,15 @@ pub struct MirrorSafeguards {
     /// The problem that this node has detected in its disks or in replication, if any.
     #[serde(default)]
     pub impediment: Option<super::Impediment>,
+    /// Whether this primary's disk is full, and all writes of the application have been failing.
+    #[serde(default)]
+    pub writes_fail: bool,
+    /// Whether the peer's heartbeats report a full data disk.
+    #[serde(default)]
+    pub peer_is_full: bool,
+    /// Whether the peer's heartbeats keep reporting silence on the network of the virtual IP.
+    #[serde(default)]
+    pub peer_is_cut_off: bool,
     /// Whether a membership change keeps this node from replicating or from taking over.
     #[serde(default)]
     pub awaits_members: bool,

@@ -4,13 +4,13 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use super::{NodeStatement, VerdictCause};
+use super::{NodeStatement, Protection, Verdict, VerdictCause};
 use crate::{
     mutant::{self, Mutant},
     rules::RuleAction,
     status::{
-        CommandRefusal, Impediment, MirrorSafeguards, ModuleStatus, PeerStatus, Phase, ReasonCode,
-        State, WaitReason,
+        ClientSilence, CommandRefusal, Impediment, MirrorSafeguards, ModuleStatus, PeerStatus,
+        Phase, ReasonCode, State, WaitReason,
     },
 };
 
@@ -210,6 +210,22 @@ fn involuntary_stop(status: &ModuleStatus) -> Option<String> {
         matches!(status.reason_code(), CouldNotStart | Other | StoppedAutomatically | Waits);
     (failed || status.checks.restart_limit.reached || awaits_retry(status))
         .then(|| status.reason.to_string())
+}
+
+/// Returns a verdict if none of the `serving` nodes gets a reply on the network of the virtual IP.
+pub(super) fn without_clients(serving: &[&Member<'_>], all: &[&Member<'_>]) -> Option<Verdict> {
+    let silence = |member: &&Member<'_>| member.status()?.client_silence;
+    let silences: Vec<_> = serving.iter().map(silence).collect::<Option<_>>()?;
+    let cause = VerdictCause::Trouble {
+        node: serving.first()?.name(),
+        problem: silences.first()?.problem(),
+    };
+    if silences.contains(&ClientSilence::ThisNode) {
+        return Some(Verdict::new(Protection::NotRunning, cause, serving));
+    }
+    // A single node may have lost nothing but its peer.
+    (all.iter().filter(|it| it.alive).count() > 1)
+        .then(|| Verdict::new(Protection::Unknown, cause, serving))
 }
 
 /// Returns the reason why none of these nodes is serving.

@@ -3,7 +3,7 @@
 
 use super::{
     Protection, Verdict, VerdictCause,
-    evidence::{Member, standstill},
+    evidence::{Member, standstill, without_clients},
 };
 use crate::status::MemberStanding;
 
@@ -12,6 +12,9 @@ pub(super) fn judge(members: &[Member<'_>]) -> Verdict {
     let serving: Vec<_> = members.iter().copied().filter(|member| member.serves()).collect();
     if serving.is_empty() {
         return Verdict::new(Protection::NotRunning, standstill(&members), &[]);
+    }
+    if let Some(verdict) = without_clients(&serving, &members) {
+        return verdict;
     }
     let shares = |member: &&Member<'_>| standing(member, member) == Some(MemberStanding::Sharing);
     let mut judges: Vec<_> = serving.iter().copied().filter(shares).collect();

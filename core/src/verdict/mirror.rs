@@ -6,11 +6,13 @@ use std::time::Duration;
 
 use super::{
     DataChoice, Protection, Verdict, VerdictCause, choice,
-    evidence::{Member, Report, has_application, standstill},
+    evidence::{Member, Report, has_application, standstill, without_clients},
 };
 use crate::{
     mutant::{self, Mutant},
-    status::{Arbiter, Impediment, MirrorSafeguards, Phase, State, StateReason, WaitReason},
+    status::{
+        Arbiter, ClientSilence, Impediment, MirrorSafeguards, Phase, State, StateReason, WaitReason,
+    },
 };
 
 const PRIMARY: Option<(State, Phase)> = Some((State::Prim, Phase::Ready));
@@ -100,12 +102,24 @@ fn running(primary: &Member<'_>, other: &Member<'_>) -> Verdict {
     {
         return Verdict::new(Protection::NotRunning, cause, &[]);
     }
+    if let Some(verdict) = running_in_vain(primary, other) {
+        let choice = (other.wait() == Some(&WaitReason::Diverged)).then_some(DataChoice::Diverged);
+        return Verdict { choice, ..verdict };
+    }
     let Some(cause) = weakness(primary, other).or(overdue(other, primary)).or(missed) else {
         let cause = VerdictCause::PairReady { primary: primary.name(), secondary: other.name() };
         return Verdict::new(Protection::Protected, cause, &[primary]);
     };
     let choice = (cause == VerdictCause::Diverged).then_some(DataChoice::Diverged);
     Verdict { choice, ..Verdict::new(Protection::Unprotected, cause, &[primary]) }
+}
+
+/// Returns a verdict if the application cannot save or cannot be reached. The primary still counts
+/// as serving, so that a switchover is offered.
+fn running_in_vain(primary: &Member<'_>, other: &Member<'_>) -> Option<Verdict> {
+    let full = primary.impeded().filter(|_| primary.safeguards().is_some_and(|it| it.writes_fail));
+    full.map(|cause| Verdict::new(Protection::NotRunning, cause, &[primary]))
+        .or_else(|| without_clients(&[primary], &[primary, other]))
 }
 
 /// Returns the reason why the failure of one node might stop the application, or `None` if the
@@ -122,7 +136,8 @@ fn weakness(primary: &Member<'_>, other: &Member<'_>) -> Option<VerdictCause> {
     let is_held = |cause: &VerdictCause| {
         matches!(cause, VerdictCause::Impeded { impediment: Impediment::CommitsHeld, .. })
     };
-    if let Some(cause) = found.into_iter().min_by_key(is_held) {
+    let heard = || heard_handicap(primary, other).or_else(|| heard_handicap(other, primary));
+    if let Some(cause) = found.into_iter().min_by_key(is_held).or_else(heard) {
         return Some(cause);
     }
     let is_changing = other.awaits_members() || primary.awaits_members();
@@ -170,6 +185,17 @@ fn weakness(primary: &Member<'_>, other: &Member<'_>) -> Option<VerdictCause> {
     primary.defect().or_else(|| other.defect())
 }
 
+/// Heartbeats report these problems even if the sender's own report is late or missing.
+fn heard_handicap(sender: &Member<'_>, listener: &Member<'_>) -> Option<VerdictCause> {
+    let (heard, node) = (listener.safeguards()?, sender.name());
+    if heard.peer_is_cut_off {
+        return Some(VerdictCause::Trouble { node, problem: ClientSilence::ThisNode.problem() });
+    }
+    let impediment = Impediment::DiskFull { place: "replicated data".to_owned() };
+    let is_started = sender.shown.is_some_and(|(state, _)| state != State::Stop);
+    (heard.peer_is_full && is_started).then_some(VerdictCause::Impeded { node, impediment })
+}
+
 /// Returns whether both nodes report a synchronised pair. Each node's view of its peer must agree
 /// too.
 fn in_sync(primary: &Member<'_>, secondary: &Member<'_>) -> bool {
@@ -215,6 +241,22 @@ fn silent_witness(pair: [&Member<'_>; 2]) -> Option<VerdictCause> {
     (needed && !nodes.is_empty()).then_some(VerdictCause::WitnessSilent { nodes })
 }
 
+/// If the application waits for a resync that keeps failing, returns the error of that resync.
+fn behind_symptom(cause: VerdictCause, pair: [&Member<'_>; 2]) -> VerdictCause {
+    let is_symptom = matches!(
+        cause,
+        VerdictCause::Changing { .. }
+            | VerdictCause::Impeded { impediment: Impediment::ResyncStalled, .. }
+    ) && pair.iter().all(|it| it.status().is_some_and(|it| !it.application));
+    let error = pair.into_iter().filter(|_| is_symptom).find_map(|member| {
+        let problem = member.status().filter(|it| !it.up_to_date)?.problem.clone();
+        member
+            .impeded()
+            .or(problem.map(|problem| VerdictCause::Trouble { node: member.name(), problem }))
+    });
+    error.unwrap_or(cause)
+}
+
 fn not_running(pair: [&Member<'_>; 2]) -> Verdict {
     let choice = choice::needed(pair);
     let has_silent = pair.iter().any(|member| member.shown.is_none());
@@ -228,7 +270,7 @@ fn not_running(pair: [&Member<'_>; 2]) -> Verdict {
     let cause = match choice {
         Some(DataChoice::FirstStart) => VerdictCause::FirstStart,
         Some(DataChoice::Diverged) => VerdictCause::Diverged,
-        _ => standstill(&pair),
+        _ => behind_symptom(standstill(&pair), pair),
     };
     // The application may be running on the node that is not responding, if the witness still
     // grants it the lease, or if the secondary has not got the witness's reply yet.

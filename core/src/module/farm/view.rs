@@ -103,6 +103,7 @@ impl FarmModule {
             starts: 0,
             checks: Default::default(),
             commands: CommandStatus::all(|command| self.refusal(command)),
+            client_silence: self.clients.silence(),
             failed_script: self.runner.start_failed.map(str::to_owned),
             safeguards: None,
         }

@@ -13,8 +13,8 @@ use super::{
 use crate::{
     event::{Actor, Cause, EventKind, ModuleAction},
     machine::Out,
-    module::{client_network::CUT_OFF, procedure::StopGoal, runner::ModuleKind},
-    status::{Phase, State},
+    module::{procedure::StopGoal, runner::ModuleKind},
+    status::{ClientSilence, Phase, State},
     time::Instant,
     wire::message::{ClientReach, ServingFitness},
 };
@@ -101,7 +101,7 @@ impl Mirror {
             return None;
         }
         if self.clients.seems_cut_off() {
-            return Some(CUT_OFF.to_owned());
+            return Some(ClientSilence::ThisNode.problem());
         }
         if (self.clients.own, peer.clients) == (ClientReach::Replies, ClientReach::Silence) {
             return None;

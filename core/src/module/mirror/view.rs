@@ -191,6 +191,7 @@ impl Mirror {
             starts: 0,
             checks: Default::default(),
             commands: CommandStatus::all(|command| self.refusal(command)),
+            client_silence: self.clients.silence(),
             failed_script: failed_now.or_else(|| self.failed_takeover_script()),
             safeguards: Some(self.safeguards(now)),
         }
@@ -217,6 +218,11 @@ impl Mirror {
             // The module's checks fill in this field.
             dependency_problem: None,
             impediment: self.impediment(now),
+            writes_fail: self.application
+                && self.storage.lack_of_room().is_some()
+                && self.activity.failing >= self.settings.storage.stall,
+            peer_is_full: self.summary().and_then(|it| it.fitness).is_some_and(|it| !it.has_room),
+            peer_is_cut_off: self.clients.is_other_cut_off(now),
             awaits_members: self.awaits_members(),
             has_retired_witness: self.switches_in_sync(),
         }

@@ -227,6 +227,12 @@ impl ReplicationSource {
         if open.reserved {
             self.window.unreserve(open.change.bytes);
         }
+        // Only plain writes commute. A deletion that succeeds does not show that data can be saved.
+        if applied != ApplyOutcome::Changed {
+            self.failures.extend(now);
+        } else if open.change.commutes && open.change.bytes > 0 {
+            self.failures = Default::default();
+        }
         if applied == ApplyOutcome::Refused {
             for dirty_region in open.change.dirty_regions.as_slice() {
                 self.intent.unchanged(*dirty_region);
@@ -242,7 +248,8 @@ impl ReplicationSource {
             self.poison("the local disk failed a write".into(), out);
         }
         let synced = open.change.kind == SourceRequestKind::ChangeAndBarrier;
-        let ships = self.ships() && applied == ApplyOutcome::Changed;
+        let ships =
+            self.ships() && matches!(applied, ApplyOutcome::Changed | ApplyOutcome::Incomplete);
         let seq = ships.then(|| self.allot(now, open.change.bytes));
         if let Some(seq) = seq {
             let early = open.change.kind == SourceRequestKind::ChangeBeforeBarrier;

@@ -58,6 +58,8 @@ pub enum ApplyOutcome {
     /// The copy was changed exactly as described in the change's record, which is sent to the
     /// target. After a short write, the record must describe only the bytes that were written.
     Changed,
+    /// The disk ran out of space part-way through, but the record describes the result exactly.
+    Incomplete,
     /// The change was refused and modified nothing (`EEXIST`, `ENOENT`, or `ENOSPC` before the
     /// first byte).
     Refused,

@@ -106,7 +106,7 @@ impl<H: BlockSourceHost> BlockSource<H> {
             Some(Full) if extent.len as usize == geometry.block_bytes => ApplyOutcome::Refused,
             // After the failed write, the job has read the blocks back into the buffer. Sending the
             // buffer therefore keeps the secondary in sync.
-            Some(Full) if operation != BlockOperation::Zero => ApplyOutcome::Changed,
+            Some(Full) if operation != BlockOperation::Zero => ApplyOutcome::Incomplete,
             Some(Broken) => ApplyOutcome::DiskFailed,
             Some(_) => ApplyOutcome::Unsure,
         };
