@@ -111,7 +111,8 @@ pub struct MembersChange {
     /// The setup code of the machine that joins, which `havre setup` shows on that machine.
     #[serde(default)]
     pub code: Option<String>,
-    /// Further dead nodes to remove, which must run no module. The change needs no reply from them.
+    /// Further dead nodes to remove, whose replies the change then does not need. They must run no
+    /// module, unless the change is `place`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub also_remove: Vec<String>,
 }
@@ -223,7 +224,8 @@ async fn change(
         what.extend(request.also_remove.iter().map(|node| format!(", and remove {node:?}")));
         let mut shown = None;
         let outcome = commit(&console, l, request, &mut shown).await;
-        if let (Err(error), Some(_)) = (&outcome, &shown) {
+        if let (Err(error), Some(shown)) = (&outcome, &shown) {
+            shown.give_up(&console).await;
             console.state::<MembersState>().move_failure.send_replace(Some(error.to_string()));
         }
         let text =

@@ -255,6 +255,59 @@ fn the_secondary_takes_over_from_a_primary_that_dies_while_the_witness_is_replac
 }
 
 #[test]
+fn the_old_witness_votes_until_a_firewall_lets_the_new_one_reply() {
+    let mut site = ConsoleSite::start();
+    let (client, begun) = (site.client(), Instant::now());
+    let witness = site.new_machine("witness2");
+    let nft = |site: &ConsoleSite, rules: &str| {
+        let child = site.pair.cluster.spawn(witness.number, Command::new("nft").arg(rules));
+        assert!(child.and_then(|mut it| it.wait()).expect("nft").success());
+    };
+    nft(
+        &site,
+        "table inet f { chain i { type filter hook input priority 0; ip protocol udp drop; }; }",
+    );
+    site.protects_on(0, 1);
+    let mut change =
+        site.start_cluster(0, &format!("set-witness {}", witness.address), &witness.code);
+    let shows =
+        |site: &ConsoleSite, text| site.cluster(1, "members", "").is_ok_and(|it| it.contains(text));
+    assert!(comes_true(|| shows(&site, "reply of the new witness")));
+    site.fails_over(0, 1, client, begun);
+    change.wait().expect("it ends with its machine");
+    nft(&site, "flush ruleset");
+    assert!(comes_true(|| shows(&site, "waiting for node1")));
+}
+
+#[test]
+fn a_mirror_returns_to_its_old_secondary_if_the_primary_dies_at_the_end_of_a_move() {
+    let mut site = ConsoleSite::start();
+    let written = site.client().stop();
+    let third = site.new_machine("node3");
+    site.cluster(0, &format!("add-node node3 {}", third.address), &third.code).expect("added");
+    site.protects_on(0, 1);
+    let installed = site.pair.cluster.own_state_dir(1).join("modules/demo");
+    let mut change = site.start_cluster(0, "place demo node1 node3", "");
+    assert!(comes_true(|| !installed.exists()));
+    site.pair.cluster.power_off(0).expect("off");
+    change.wait().expect("it ends with its machine");
+    let waits = |node| {
+        site.pair
+            .status(node)
+            .is_some_and(|it| (it.state, it.phase) == (State::Wait, Phase::NotReady))
+    };
+    assert!(comes_true(|| waits(third.number)));
+    let refusal = site.pair.cluster.havre(third.number, &["prim", "-m", MODULE]);
+    assert!(refusal.expect_err("the copy is a mixture").to_string().contains("--force"));
+    site.cluster(third.number, "place demo node2 node3 --also-remove node1", "").expect("placed");
+    assert!(comes_true(|| waits(1)));
+    site.pair.cluster.havre(1, &["prim", "-m", MODULE]).expect("chosen");
+    site.protects_on(1, third.number);
+    let found = demo::read_back(&site.pair, &Application::Ledger).expect("the records");
+    assert_eq!(written.lost(&found).count(), 0);
+}
+
+#[test]
 fn an_unfit_spare_gets_no_module_and_a_dead_spare_blocks_no_replacement() {
     let mut site = ConsoleSite::start();
     let (refuse, cluster) = (site.path("refuse"), &site.pair.cluster);

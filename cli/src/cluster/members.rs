@@ -115,6 +115,9 @@ pub(crate) enum MembersCommand {
         /// Its nodes. A mirror has two.
         #[arg(required = true, value_name = "NODE")]
         nodes: Vec<String>,
+        /// Also remove this dead node. A remaining node takes its place in each of its mirrors.
+        #[arg(long, value_name = "NODE")]
+        also_remove: Vec<String>,
     },
 }
 
@@ -130,6 +133,7 @@ async fn execute(client: &AdminClient, command: MembersCommand) -> Result<ExitCo
         MembersCommand::ReplaceNode { spares, .. }
         | MembersCommand::RemoveNode { spares, .. }
         | MembersCommand::SetWitness { spares, .. } => spares.also_remove.clone(),
+        MembersCommand::Place { also_remove, .. } => also_remove.clone(),
         _ => Vec::new(),
     };
     let edit = match command {
@@ -157,7 +161,7 @@ async fn execute(client: &AdminClient, command: MembersCommand) -> Result<ExitCo
             let network = network.unwrap_or_else(|| first.to_owned());
             LayoutEdit::SetAddress { node: member, network, address }
         }
-        MembersCommand::Place { module, nodes } => LayoutEdit::Place { module, nodes },
+        MembersCommand::Place { module, nodes, .. } => LayoutEdit::Place { module, nodes },
     };
     let code = edit.invites_a_machine().then(read_code).transpose()?;
     let change = MembersChange { edit, code, also_remove };

@@ -2,6 +2,7 @@
 //! fetches them itself, so the work continues after any interruption.
 
 mod newer_settings;
+pub(super) mod reserve;
 
 use std::{
     collections::BTreeSet,
@@ -22,7 +23,8 @@ use axum::{
 use havre_core::{
     checks_record::MaintenanceSwitch,
     config::{layout::LayoutId, module::ServiceMode},
-    effect::{Command, ModuleCommand},
+    effect::{Command, ModuleCommand, ModuleRecord, Record},
+    generation::CopyState,
     ids::{ModuleId, NodeId},
     status::State as ModuleState,
 };
@@ -33,7 +35,7 @@ use havre_runtime::{
     },
     node::server::on_a_thread,
     packages::{ModuleFolders, package_at},
-    system::store::write_private,
+    system::store::{ModuleRecords, write_private},
     volume::block::image_paths,
 };
 use schemars::JsonSchema;
@@ -54,6 +56,8 @@ const LIST: &str = "/api/v1/members/modules";
 /// The pause between two attempts doubles from the first value to the second.
 const PAUSE_MIN: Duration = Duration::from_millis(250);
 const PAUSE_MAX: Duration = Duration::from_secs(15);
+/// From this pause on, a module is installed from the [`reserve`].
+const RESERVE_PAUSE: Duration = Duration::from_secs(1);
 /// How long a node may take to list its modules before a move is refused.
 const OFFER_WITHIN: Duration = Duration::from_secs(8);
 
@@ -62,6 +66,9 @@ struct OfferedModules {
     /// The layout that the node is using.
     layout: LayoutId,
     modules: Vec<OfferedModule>,
+    /// Whether the node is still installing a module.
+    #[serde(default)]
+    is_partial: bool,
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
@@ -72,6 +79,8 @@ struct OfferedModule {
     /// The folders that must exist on each of the module's nodes.
     folders: Vec<PathBuf>,
     is_started: bool,
+    #[serde(default)]
+    is_replicated: bool,
     /// The position of the switch `havre boot`, if it has been set.
     boot: Option<bool>,
     /// The signatures of the configurations that the active one has replaced.
@@ -93,6 +102,7 @@ pub(super) fn conflict(error: impl std::fmt::Display) -> RefusedRequest {
 }
 
 async fn offer(State(console): ConsoleState) -> Result<Json<OfferedModules>, RefusedRequest> {
+    let is_partial = reserve::due(&console).await.is_some();
     let statuses = console.api.inbox.status().await?.modules;
     let layout = console.membership.config().history.id;
     let read = move || {
@@ -114,6 +124,7 @@ async fn offer(State(console): ConsoleState) -> Result<Json<OfferedModules>, Ref
         modules.push(OfferedModule {
             folders: directories.filter(|_| is_plain).map(|it| it.dir.clone()).collect(),
             nodes: config.members.clone(),
+            is_replicated: config.rfs.is_some(),
             name: module.name,
             id,
             is_started: status.state != ModuleState::Stop || status.peers.iter().any(|it| it.alive),
@@ -121,7 +132,7 @@ async fn offer(State(console): ConsoleState) -> Result<Json<OfferedModules>, Ref
             earlier,
         });
     }
-    Ok(Json(OfferedModules { layout, modules }))
+    Ok(Json(OfferedModules { layout, modules, is_partial }))
 }
 
 async fn package_of(
@@ -207,6 +218,11 @@ pub(crate) async fn adopt_modules(console: Arc<Console>) {
             is_complete &= matches!(outcome, Ok(true));
             problem = problem.or(outcome.err().map(|error| format!("{error:#}")));
         }
+        let reserved =
+            reserve::settle(&console, problem.is_none() && (is_complete || pause >= RESERVE_PAUSE))
+                .await;
+        is_complete &= reserved.is_ok();
+        problem = problem.or(reserved.err().map(|error| format!("{error:#}")));
         let shown = &console.state::<MembersState>().adoption_problem;
         let before = std::mem::replace(
             &mut *shown.lock().unwrap_or_else(PoisonError::into_inner),
@@ -235,7 +251,8 @@ async fn adopt_from(
     let Some(offered) = offered.ok().filter(|it| it.layout == own.config().history.id) else {
         return Ok(false);
     };
-    let (present, mut outcome) = (console.api.inbox.status().await?.modules, Ok(true));
+    let (present, mut outcome) =
+        (console.api.inbox.status().await?.modules, Ok(!offered.is_partial));
     for module in offered.modules.into_iter().filter(|it| it.nodes.contains(&own.node())) {
         let name = module.name.clone();
         if !adopted.contains(&name) && !present.iter().any(|it| it.name == name) {
@@ -251,13 +268,21 @@ async fn adopt_from(
 }
 
 async fn adopt(console: &Arc<Console>, source: &AdminClient, module: OfferedModule) -> Result<()> {
-    let OfferedModule { name, id, folders, is_started, boot, .. } = module;
-    let package = fetch_package(source, &name).await?;
+    let package = fetch_package(source, &module.name).await?;
+    install(console, module, package.to_vec()).await
+}
+
+async fn install(console: &Console, module: OfferedModule, package: Vec<u8>) -> Result<()> {
+    let is_precopied = reserve::due(console).await.is_some_and(|(it, _)| it.id == module.id);
+    let OfferedModule { name, id, folders, is_started, boot, is_replicated, .. } = module;
     let create =
         |folder: &PathBuf| fs::create_dir_all(folder).context(folder.display().to_string());
     on_a_thread(move || folders.iter().try_for_each(create)).await?;
     let own = console.client(console.own_name());
-    own.stage(&name, id.0, package.to_vec(), StagePurpose::Apply).await?;
+    own.stage(&name, id.0, package, StagePurpose::Apply).await?;
+    if is_precopied && is_replicated {
+        record_as_inconsistent(console, id).await?;
+    }
     own.apply_staged(&name).await?;
     if let Some(on) = boot {
         console
@@ -270,4 +295,13 @@ async fn adopt(console: &Arc<Console>, source: &AdminClient, module: OfferedModu
         own.give(&name, ModuleCommand::Start, None).await?;
     }
     Ok(())
+}
+
+/// A pre-copy leaves a mixture of older and newer files. Without this record, the loss of the
+/// primary would look like a first start, and a plain `prim` would accept that mixture.
+async fn record_as_inconsistent(console: &Console, module: ModuleId) -> Result<()> {
+    let (state_dir, mut record) = (console.state_dir().to_owned(), ModuleRecord::blank());
+    record.lineage.copy = CopyState::Inconsistent;
+    let save = move || ModuleRecords::open(&state_dir)?.save(&Record::Module { module, record });
+    Ok(on_a_thread(save).await?)
 }

@@ -24,7 +24,7 @@ use tokio::{sync::watch, time::timeout};
 
 use super::{
     ALIVE_WITHIN, MembersState,
-    adoption::{conflict, fetch_package},
+    adoption::{conflict, fetch_package, reserve},
 };
 use crate::{
     context::{Console, ConsoleState},
@@ -60,7 +60,14 @@ impl std::fmt::Display for PendingMove {
 }
 
 /// Shows a move as pending until it is dropped.
-pub(super) struct ShownMove<'a>(&'a watch::Sender<Option<PendingMove>>);
+pub(super) struct ShownMove<'a>(&'a watch::Sender<Option<PendingMove>>, MirrorMove);
+
+impl ShownMove<'_> {
+    /// Ends a move that has failed. A node that cannot be told forgets the copy when it expires.
+    pub(super) async fn give_up(&self, console: &Console) {
+        let _ = self.1.cancel(console).await;
+    }
+}
 
 impl Drop for ShownMove<'_> {
     fn drop(&mut self) {
@@ -163,7 +170,7 @@ pub(super) async fn precopy<'a>(
     let new = PendingMove { module, node, pass: 1, bytes: 0, is_cancelled: false };
     let is_first = pending.send_if_modified(|it| it.is_none() && it.replace(new).is_none());
     ensure!(is_first, "another move has just begun");
-    *shown = Some(ShownMove(pending));
+    *shown = Some(ShownMove(pending, it.clone()));
     match it.cancel(console).await {
         Err(error) if matches!(error.downcast_ref(), Some(ClientError::UnknownRoute)) => {
             return Ok(());
@@ -171,10 +178,6 @@ pub(super) async fn precopy<'a>(
         other => other?,
     }
     let copied = it.copy(console).await;
-    if copied.is_err() {
-        // A node that cannot be told forgets the copy when it expires.
-        let _ = it.cancel(console).await;
-    }
     copied.with_context(|| format!("{} was not copied to {}", it.module, it.newcomer))
 }
 
@@ -227,10 +230,7 @@ impl MirrorMove {
                     });
                     tokio::time::sleep(POLL_PERIOD).await;
                 }
-                // A mirror without replicated data reports nothing.
-                Ok(Some(PrecopyProgress::Ready) | None) => {
-                    return self.ask(console, &self.newcomer, MoveStep::Finish).await.map(drop);
-                }
+                Ok(Some(PrecopyProgress::Ready) | None) => return Ok(()),
                 Err(error) if failures + 1 == FAILURES_MAX => return Err(error),
                 Err(error) => {
                     let (module, error) = (&self.module, format!("{error:#}"));
@@ -252,7 +252,12 @@ impl MirrorMove {
             self.ask(console, &self.primary, MoveStep::Send).await?;
             self.ask(console, &self.newcomer, MoveStep::Receive).await?;
         }
-        self.ask(console, &self.primary, MoveStep::Send).await
+        let progress = self.ask(console, &self.primary, MoveStep::Send).await?;
+        // A mirror without replicated data reports nothing.
+        if matches!(progress, Some(PrecopyProgress::Ready) | None) {
+            self.ask(console, &self.newcomer, MoveStep::Finish).await?;
+        }
+        Ok(progress)
     }
 
     async fn command(&self, console: &Console, step: MoveStep) -> Result<PrecopyCommand> {
@@ -262,8 +267,14 @@ impl MirrorMove {
         Ok(match step {
             MoveStep::Send => PrecopyCommand::Send(id_of(&self.newcomer)?),
             MoveStep::Renew => PrecopyCommand::Renew,
-            MoveStep::Finish => PrecopyCommand::Finish,
-            MoveStep::Cancel => PrecopyCommand::Cancel,
+            MoveStep::Finish => {
+                reserve::keep(console, &self.primary, self.id).await?;
+                PrecopyCommand::Finish
+            }
+            MoveStep::Cancel => {
+                reserve::forget(console).await;
+                PrecopyCommand::Cancel
+            }
             MoveStep::Receive => {
                 let Self { module: name, id, primary, newcomer, generation } = self.clone();
                 let (source, zip) =

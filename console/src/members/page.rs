@@ -163,13 +163,16 @@ fn add_node(l: Language, all: &ClusterMembers) -> Markup {
 /// Offers to remove the nodes, apart from `subject`, that run no module and do not respond.
 fn dead_spares(visit: &Visit, all: &ClusterMembers, subject: &str) -> Markup {
     let status = visit.console.cluster_status();
-    let is_dead_spare = |name: &&String| {
-        *name != subject
-            && status.node(name).is_none_or(|node| node.current().is_none())
-            && status.modules.iter().all(|module| !module.members.contains(name))
-    };
+    let is_spare = |name: &String| status.modules.iter().all(|it| !it.members.contains(name));
+    dead_nodes(visit, all, |name| name != subject && is_spare(name))
+}
+
+fn dead_nodes(visit: &Visit, all: &ClusterMembers, is_offered: impl Fn(&String) -> bool) -> Markup {
+    let status = visit.console.cluster_status();
+    let is_dead = |name: &&String| status.node(name).is_none_or(|node| node.current().is_none());
+    let names = all.nodes.iter().map(|node| &node.name).filter(|name| is_offered(name));
     html! {
-        @for name in all.nodes.iter().map(|node| &node.name).filter(is_dead_spare) {
+        @for name in names.filter(is_dead) {
             label.choice {
                 input type="checkbox" name="also_remove" value=(name);
                 " " (words::also_remove(visit.language, name))
@@ -220,6 +223,7 @@ fn place(visit: &Visit, all: &ClusterMembers) -> Markup {
                         }
                     }
                 }
+                (dead_nodes(visit, all, |_| true))
             }))
         }
     }

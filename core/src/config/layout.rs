@@ -107,6 +107,13 @@ impl ClusterConfig {
         self.arrival_of(member).is_some_and(|arrival| other.arrival_of(member) == Some(arrival))
     }
 
+    /// Returns whether this layout explicitly places a module on a node where `older` does not.
+    pub fn places_more_than(&self, older: &Self) -> bool {
+        self.history.placements.iter().any(|(module, nodes)| {
+            older.history.placements.get(module).is_none_or(|before| !nodes.is_subset(before))
+        })
+    }
+
     /// Returns the cluster as a module sees it, which is without the nodes that it must not use.
     /// Without a name, returns the view of a module that has not been placed.
     pub fn seen_by(&self, module: Option<&str>) -> Cow<'_, Self> {

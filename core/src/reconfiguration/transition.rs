@@ -25,7 +25,8 @@ pub(super) struct AffectedModule<'a> {
     /// Whether this node no longer runs the module.
     pub(super) leaves: bool,
     /// Whether this node keeps a replicated mirror whose other node becomes another machine.
-    pub(super) gets_new_peer: bool,
+    gets_new_peer: bool,
+    is_peer_removed: bool,
     /// Whether this is a mirror for which only addresses or unused members change.
     keeps_voters: bool,
 }
@@ -43,7 +44,15 @@ impl AffectedModule<'_> {
             && status.up_to_date
     }
 
-    fn is_mirror(&self) -> bool {
+    /// Returns whether this node would give up a peer that may have newer data. A node that has
+    /// never had a whole copy may give up a removed peer, so that a move can be undone.
+    pub(super) fn needs_old_peer(&self) -> bool {
+        let has_nothing = self.module.status.lineage.current.is_none();
+        self.gets_new_peer
+            && !(self.is_primary() || self.has_only_copy() || self.is_peer_removed && has_nothing)
+    }
+
+    pub(super) fn is_mirror(&self) -> bool {
         self.module.before.config.service.mode == ServiceMode::Mirror
     }
 
@@ -65,7 +74,7 @@ impl AffectedModule<'_> {
         let is_on_leaver = if self.leaves {
             self.is_replicated() && (self.is_primary() || self.has_only_copy())
         } else {
-            self.gets_new_peer && !self.is_primary() && !self.has_only_copy()
+            self.needs_old_peer()
         };
         is_on_leaver && !mutant::active(Mutant::LayoutKeepsOldData)
     }
@@ -114,7 +123,9 @@ impl Reconfiguration {
                 && before.quorum == after.quorum
                 && (before.quorum != QuorumPolicy::Lease
                     || layout.0.shares_member(&self.running.0, NodeId::WITNESS));
-            AffectedModule { module, leaves, gets_new_peer, keeps_voters }
+            let is_peer_removed =
+                before.members.iter().any(|it| layout.0.arrival_of(*it).is_none());
+            AffectedModule { module, leaves, gets_new_peer, is_peer_removed, keeps_voters }
         })
     }
 
@@ -265,13 +276,15 @@ impl Reconfiguration {
         survey: &NodeSurvey,
         out: &mut Out<ReconfigurationAction>,
     ) {
-        let has_joined = |node: &NodeId| self.running.0.history.arrivals.contains_key(node);
+        let history = &self.running.0.history;
+        let may_be_new =
+            |node: &NodeId| history.arrivals.contains_key(node) || !history.placements.is_empty();
         let waiting = survey.modules.iter().filter(|module| {
             let config = &module.before.config;
             config.service.mode == ServiceMode::Mirror
                 && config.rfs.is_none()
                 && !matches!(module.status.state, State::Prim | State::Alone)
-                && config.members.iter().filter(|node| **node != self.node).any(has_joined)
+                && config.members.iter().filter(|node| **node != self.node).any(may_be_new)
         });
         // Until the witness has the layout, it keeps renewing the replaced machine's lease.
         if waiting.clone().any(|module| module.before.config.quorum == QuorumPolicy::Lease) {

@@ -276,7 +276,11 @@ impl AffectedModule<'_> {
     fn objection(&self, old: &ClusterConfig, new: &ClusterConfig) -> Option<String> {
         let (module, status) = (&self.module.before.name, &self.module.status);
         let members = &self.module.before.config.members;
-        if let Some(gone) = members.iter().find(|node| new.arrival_of(**node).is_none()) {
+        // Together with a move, a removal gives the mirrors of a dead node to a remaining one.
+        let is_handed_on = self.is_mirror() && !self.leaves && new.places_more_than(old);
+        if let Some(gone) = members.iter().find(|node| new.arrival_of(**node).is_none())
+            && !is_handed_on
+        {
             let gone = old.name_of(*gone);
             return Some(format!(
                 "{module} runs on {gone}; place {module} on other nodes first, or replace {gone} \
@@ -321,7 +325,7 @@ impl AffectedModule<'_> {
                 peer.name
             ));
         }
-        (self.gets_new_peer && !self.is_primary() && !self.has_only_copy()).then(|| {
+        self.needs_old_peer().then(|| {
             format!(
                 "this node may lack the newest data of {module}, which must run here first; \
                  `havre state` says why it does not; if the witness is dead too, see \"Changes of \

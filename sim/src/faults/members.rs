@@ -63,7 +63,8 @@ pub(super) fn plan(seed: u64) -> RunPlan {
         let rival = draw.one_in(4).then(|| change(may_lack_witness, draw));
         for step in [step].into_iter().chain(rival) {
             let who = if draw.one_in(2) { Primary } else { any_machine(draw) };
-            let also_removed = draw.one_in(12).then(|| any_machine(draw));
+            let rarity = if matches!(step, MembersStep::Place(..)) { 3 } else { 12 };
+            let also_removed = draw.one_in(rarity).then(|| any_machine(draw));
             steps.push(timed(at, PlanAction::Members { who, step, also_removed }));
         }
         let (first, gap) = (steps.len(), draw.between(300_000, 6_000_000));

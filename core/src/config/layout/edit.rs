@@ -82,7 +82,7 @@ pub enum LayoutEditError {
     TooFewNodes,
     #[error("nothing would change, because the cluster already has these settings")]
     Unchanged,
-    #[error("other nodes can be removed only together with a dead node or witness")]
+    #[error("other nodes can be removed only together with a dead node or witness, or with a move")]
     CannotCombine,
     /// The text lists the errors that `cluster.xml` would have.
     #[error("{0}")]
@@ -97,7 +97,13 @@ impl LayoutEdit {
 
     /// Returns whether this change can remove further nodes, whose votes it then does not need.
     pub const fn may_remove_others(&self) -> bool {
-        matches!(self, Self::RemoveNode { .. } | Self::ReplaceNode { .. } | Self::SetWitness { .. })
+        matches!(
+            self,
+            Self::RemoveNode { .. }
+                | Self::ReplaceNode { .. }
+                | Self::SetWitness { .. }
+                | Self::Place { .. }
+        )
     }
 
     /// Returns the layout that follows `current`. `nonce` is a random number.
