@@ -91,7 +91,11 @@ impl DirectEngine<'_> {
     }
 
     pub(super) fn witness_record(&self) -> Option<WitnessRecord> {
-        let disk = &self.machines[self.current_witness()?.index()].disk;
+        self.record_of_witness(self.current_witness()?)
+    }
+
+    pub(super) fn record_of_witness(&self, host: HostId) -> Option<WitnessRecord> {
+        let disk = &self.machines[host.index()].disk;
         serde_json::from_slice(disk.peek_file(WITNESS_FILE)?).ok()
     }
 

@@ -107,11 +107,14 @@ impl DirectEngine<'_> {
         let peer_votes =
             peer.is_some_and(|it| self.is_sound(it) && hears(host, it) && hears(it, host));
         // The successor of a silent witness cannot vote while the peer may still use the old one.
-        let is_uninformed = self.witness_record().is_none_or(|it| it.generation.is_none())
+        let witness = self.roster.witness_for(host);
+        let record = witness.and_then(|it| self.record_of_witness(it));
+        let is_uninformed = record.is_none_or(|it| it.generation.is_none())
             && self.record(host).is_some_and(|it| !it.was_primary);
         let is_unknown = peer.is_some_and(|it| self.roster.lacks_newest(it));
-        let witness_votes = (self.is_sound(HostId::W) || !(is_uninformed || is_unknown))
-            && self.roster.witness_for(host).is_some_and(|it| reaches(LinkProtocol::Udp, it));
+        let witness_votes = (reaches(LinkProtocol::Udp, HostId::W)
+            || !(is_uninformed || is_unknown))
+            && witness.is_some_and(|it| reaches(LinkProtocol::Udp, it));
         // A working witness must not be given up for one that a node has never heard.
         let predecessor_votes =
             self.roster.has_unheard_witness() && reaches(LinkProtocol::Udp, HostId::W);
@@ -162,6 +165,9 @@ mod tests {
     fn in_each_wait_a_harmless_and_a_harmful_takeover_look_the_same() {
         for (entry, name) in [
             (UnavoidableWait::NoVote, "no-vote"),
+            (UnavoidableWait::NoVote, "no-vote-of-new-witness"),
+            (UnavoidableWait::NoVote, "no-vote-before-the-change"),
+            (UnavoidableWait::NoVote, "no-vote-after-a-reboot"),
             (UnavoidableWait::Outdated, "outdated"),
             (UnavoidableWait::Inconsistent, "inconsistent"),
             (UnavoidableWait::NotFlushed, "not-flushed"),
@@ -171,7 +177,7 @@ mod tests {
                     ["harmless", "harmful"].map(|it| outcome(&format!("{name}-{it}"), entry, seed));
                 one.0 == other.0 && !one.1 && other.1
             };
-            assert!((1..=20).any(is_proof), "{entry:?}");
+            assert!((1..=20).any(is_proof), "{name}");
         }
     }
 }
