@@ -53,7 +53,13 @@ impl Quorum {
                 self.lease.presume_grant(now);
             }
             // Until the peer has applied the layout, it may take over without telling the witness.
-            NextWitness::Heir if !self.asks_witness() => self.lease.withhold_shared_record(),
+            NextWitness::Heir if !self.asks_witness() => {
+                self.lease.withhold_shared_record();
+                // This node has needed no lease so far, and a peer that has just died backs none.
+                if self.held() {
+                    self.lease.presume_grant(now);
+                }
+            }
             _ => {}
         }
         let inherits = witness == NextWitness::Heir;
