@@ -8,7 +8,10 @@ use havre_core::{
 };
 
 use super::*;
-use crate::network::seal::{Rejected, Sealer};
+use crate::{
+    network::seal::{Rejected, Sealer},
+    volume::testkit::until,
+};
 
 const XML: &str = r#"<cluster><lans port="4800">
   <lan name="default">
@@ -213,10 +216,13 @@ fn members_understand_each_other_at_every_step_of_a_change_of_keys() {
         site.join(member, &new);
         assert_eq!(rejected_pairs(&mut site.sealers()), []);
     }
-    let mut running = site.sealers();
-    for member in 0..3 {
+    let loaded = [0, 1, 2].map(|it| ClusterMembership::load(&site.state(it)).expect("installed"));
+    let mut running = Vec::from_iter(loaded.iter().map(|it| Sealer::new(it.identity(), 1)));
+    for (member, membership) in loaded.iter().enumerate() {
+        let key_change = membership.change.as_ref().expect("the member has both keys");
+        assert!(key_change.under_way());
         assert_eq!(ClusterMembership::finish_change(&site.state(member)).ok(), Some(true));
-        std::thread::sleep(change::POLL_PERIOD * 2);
+        until("the end of the key change", || !key_change.under_way());
         rejected_pairs(&mut running);
         assert_eq!(rejected_pairs(&mut running), []);
         assert_eq!(rejected_pairs(&mut site.sealers()), []);

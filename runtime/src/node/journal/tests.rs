@@ -15,7 +15,10 @@ use havre_core::{
 };
 
 use super::*;
-use crate::api::snapshot::{self, SnapshotOptions};
+use crate::{
+    api::snapshot::{self, SnapshotOptions},
+    volume::testkit::until,
+};
 
 const M: ModuleId = ModuleId(1);
 const CLUSTER: &str = r#"<cluster><lans><lan name="default">
@@ -205,13 +208,16 @@ fn a_damaged_entry_and_another_version_are_reported_and_the_rest_is_replayed() {
 fn a_disk_that_falls_behind_costs_some_entries_and_no_more() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let mut bench = Bench::new(dir.path(), JOURNAL_BYTES_MAX);
-    for _ in 0..8 {
-        let (module_command, detector) = (ModuleCommand::Restart, "x".repeat(1 << 20));
-        let command = Command::ModuleBy { module: M, command: module_command, detector };
-        bench.step(Some(NodeInput::Asked { request: RequestId(3), command }));
-    }
-    assert_eq!(bench.journal.next, JournalContinuation::Late);
-    std::thread::sleep(BATCH_PERIOD * 4);
+    // The writer may empty the queue in the middle of a burst.
+    until("a full queue", || {
+        for _ in 0..8 {
+            let (module_command, detector) = (ModuleCommand::Restart, "x".repeat(1 << 20));
+            let command = Command::ModuleBy { module: M, command: module_command, detector };
+            bench.step(Some(NodeInput::Asked { request: RequestId(3), command }));
+        }
+        bench.journal.next == JournalContinuation::Late
+    });
+    until("an empty queue", || bench.journal.shared.lock().entries.is_empty());
     bench.run(1_000);
     assert_eq!(bench.journal.next, JournalContinuation::Follows);
     drop(bench);

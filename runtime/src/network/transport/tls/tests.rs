@@ -4,7 +4,7 @@ use havre_core::ids::ClusterId;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::*;
-use crate::network::cluster::authority::ClusterCa;
+use crate::{network::cluster::authority::ClusterCa, volume::testkit::until};
 
 /// The year in which the tests' certificates are issued.
 const YEAR: i32 = 2026;
@@ -182,7 +182,7 @@ fn members_trust_each_other_while_their_certificates_are_changed() {
     assert_eq!(talk(&old1, &both3), (Ok(()), Ok(())));
     crate::network::cluster::ClusterMembership::finish_change(&dir.path().join("node1"))
         .expect("finishes");
-    std::thread::sleep(std::time::Duration::from_secs(2));
+    until("the end of the key change", || handshake(&both1, &old3, 1).0.is_err());
     assert_eq!(
         talk(&both1, &both3),
         (Ok(()), Ok(())),
