@@ -36,24 +36,35 @@ impl WitnessClient {
 
     /// Sends one request. Returns the reply, or `None` if none arrives in time.
     async fn ask_once(&mut self, verb: WitnessVerb) -> Option<WitnessAnswer> {
+        self.attempt(verb, self.nonce + 1).await
+    }
+
+    /// Like `ask_once`, but accepts the reply to any request from `nonce_min` on.
+    async fn attempt(&mut self, verb: WitnessVerb, nonce_min: u64) -> Option<WitnessAnswer> {
         self.nonce += 1;
         let request = WitnessRequest { nonce: self.nonce, incarnation: Incarnation(1), verb };
         let message = Message::Witness { module: self.module, request };
         let datagram = self.sealer.seal(NodeId::WITNESS, &message).expect("small");
         self.socket.send_to(&datagram, self.witness).await.expect("sends");
         let mut bytes = [0; 4096];
-        let received = time::timeout(Duration::from_millis(500), self.socket.recv(&mut bytes));
-        let length = received.await.ok()?.expect("receives");
-        let (from, message) = self.sealer.open(&bytes[..length]).expect("sealed for us");
-        assert_eq!(from, NodeId::WITNESS);
-        let Message::WitnessReply { reply, .. } = message else { panic!("{message:?}") };
-        Some(reply.verdict)
+        loop {
+            let received = time::timeout(Duration::from_millis(500), self.socket.recv(&mut bytes));
+            let length = received.await.ok()?.expect("receives");
+            let (from, message) = self.sealer.open(&bytes[..length]).expect("sealed for us");
+            assert_eq!(from, NodeId::WITNESS);
+            let Message::WitnessReply { reply, .. } = message else { panic!("{message:?}") };
+            // A slow witness may still reply to the repetitions of an earlier request.
+            if reply.nonce >= nonce_min {
+                return Some(reply.verdict);
+            }
+        }
     }
 
     /// Repeats a request until a reply arrives.
     async fn ask(&mut self, verb: WitnessVerb) -> WitnessAnswer {
+        let nonce_min = self.nonce + 1;
         for _ in 0..20 {
-            if let Some(verdict) = self.ask_once(verb.clone()).await {
+            if let Some(verdict) = self.attempt(verb.clone(), nonce_min).await {
                 return verdict;
             }
         }
