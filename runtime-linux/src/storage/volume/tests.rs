@@ -44,6 +44,18 @@ use super::{
     testkit::{Tree, WAIT_LIMIT, assert_equal, pair::*, until},
 };
 
+/// Waits until an application has reported `count` more rounds of writes.
+#[track_caller]
+fn await_rounds(rounds: &std::sync::mpsc::Receiver<()>, count: usize) {
+    let mut missing = count;
+    rounds.try_iter().for_each(drop);
+    // Poll, so that the wait can end at any point of a round.
+    until("more writes", || {
+        missing = missing.saturating_sub(rounds.try_iter().count());
+        missing == 0
+    });
+}
+
 #[test]
 fn what_is_written_on_the_source_is_on_the_target() {
     need::root();
@@ -140,6 +152,7 @@ fn the_application_keeps_writing_during_a_resynchronisation() {
     pair.serve();
     let path = pair.source.path("log");
     let (stop, stopped) = std::sync::mpsc::channel::<()>();
+    let (progress, rounds) = std::sync::mpsc::channel::<()>();
     let writer = std::thread::spawn(move || {
         let mut file = File::create(&path).expect("create");
         let mut count = 0u32;
@@ -150,6 +163,7 @@ fn the_application_keeps_writing_during_a_resynchronisation() {
                 file.seek(SeekFrom::Start(u64::from(count % 7) * 100_000)).expect("seek");
             }
             count += 1;
+            let _ = progress.send(());
         }
         file.sync_all().expect("fsync");
         count
@@ -158,7 +172,7 @@ fn the_application_keeps_writing_during_a_resynchronisation() {
     pair.follow();
     let copied = pair.in_sync();
     assert!(copied >= 32 << 20, "{copied} bytes");
-    std::thread::sleep(Duration::from_millis(100));
+    await_rounds(&rounds, 32);
     stop.send(()).expect("the writer runs");
     assert!(ended(writer) > 0);
     pair.assert_equal_at_the_end();

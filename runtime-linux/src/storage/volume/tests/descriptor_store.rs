@@ -15,7 +15,7 @@ use havre_core::{
 use havre_harness::need;
 use tempfile::tempdir;
 
-use super::{Pair, ended, pattern, until};
+use super::{Pair, await_rounds, ended, pattern, until};
 
 /// Runs `test` with the socket of a descriptor store.
 pub(super) fn with_store(test: impl FnOnce(PathBuf)) {
@@ -55,6 +55,7 @@ fn restart_beneath_an_application(socket: PathBuf) {
     pair.in_sync();
     let root = pair.source.dir.clone();
     let (stop, stopped) = std::sync::mpsc::channel::<()>();
+    let (progress, rounds) = std::sync::mpsc::channel::<()>();
     let application = std::thread::spawn(move || {
         let mut file = File::create(root.join("log")).expect("create");
         let mut count = 0u32;
@@ -64,12 +65,13 @@ fn restart_beneath_an_application(socket: PathBuf) {
             fs::write(root.join(format!("f{}", count % 20)), pattern(3000, count as u8))
                 .expect("write");
             count += 1;
+            let _ = progress.send(());
         }
         file.sync_all().expect("fsync");
         count
     });
     for _ in 0..3 {
-        std::thread::sleep(Duration::from_millis(100));
+        await_rounds(&rounds, 20);
         let (handle, _) = pair.source.running.take().expect("it runs");
         handle.die();
         std::thread::sleep(Duration::from_millis(50));
