@@ -287,6 +287,7 @@ mod tests {
     use std::fs;
 
     use super::*;
+    use crate::storage::volume::testkit::until;
 
     #[test]
     fn the_store_does_not_spin_at_its_connection_limit() {
@@ -305,11 +306,13 @@ mod tests {
             let text = fs::read_to_string(&times).expect("the thread runs");
             text.split(' ').next().and_then(|ns| ns.parse().ok()).expect("nanoseconds")
         };
-        while !socket.exists() {
-            std::thread::sleep(Duration::from_millis(1));
-        }
+        let mut clients: Vec<DescriptorStoreClient> = Vec::new();
+        until("the descriptor store", || {
+            clients.extend(DescriptorStoreClient::connect(&socket).ok());
+            !clients.is_empty()
+        });
         let connect = |_| DescriptorStoreClient::connect(&socket).expect("it listens");
-        let mut clients: Vec<DescriptorStoreClient> = (0..CONNECTIONS_MAX).map(connect).collect();
+        clients.extend((1..CONNECTIONS_MAX).map(connect));
         clients[CONNECTIONS_MAX - 1].directories().expect("the last connection is accepted");
         clients.push(connect(0));
         let before = spent();
