@@ -242,7 +242,15 @@ impl Pair {
 }
 
 pub fn pattern(len: usize, seed: u8) -> Vec<u8> {
-    (0..len).map(|n| (n / 4096) as u8 ^ (n as u8).wrapping_mul(31) ^ seed).collect()
+    // Copy whole runs, because an unoptimised build is slow to compute each byte.
+    let mut bytes = Vec::with_capacity(len.next_multiple_of(4096));
+    for page in 0..len.div_ceil(4096) {
+        let run: [u8; 256] =
+            std::array::from_fn(|n| page as u8 ^ (n as u8).wrapping_mul(31) ^ seed);
+        (0..4096 / run.len()).for_each(|_| bytes.extend_from_slice(&run));
+    }
+    bytes.truncate(len);
+    bytes
 }
 
 /// Waits for an application thread and returns its result. The wait is limited, because a thread
