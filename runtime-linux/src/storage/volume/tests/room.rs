@@ -36,6 +36,12 @@ pub(super) fn served_from(disk: &SmallDisk) -> Pair {
 /// Returns a file that takes all space but `free_bytes`.
 pub(super) fn fill(disk: &SmallDisk, free_bytes: u64) -> File {
     let mut filler = File::create(disk.mount.join("filler")).expect("create");
+    // Small writes through a mount are slow, so they take only the last 2 MiB.
+    let free =
+        rustix::fs::statvfs(&disk.mount).map(|it| it.f_bavail * it.f_frsize).expect("statvfs");
+    for _ in 0..free.saturating_sub(2 << 20) >> 16 {
+        filler.write_all(&[1; 1 << 16]).expect("there is room");
+    }
     while filler.write_all(&[1; 1024]).is_ok() {}
     filler.set_len(filler.metadata().expect("stat").len() - free_bytes).expect("truncate");
     filler
