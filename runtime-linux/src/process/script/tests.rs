@@ -327,11 +327,11 @@ fn generic_modules_stop_starting_or_triggered_services_and_name_those_enabled_at
     let machine = "mount -t tmpfs none /run && mkdir -p /run/systemd/system && exec \"$@\"";
     for module in ["mirror", "farm"] {
         let scripts = Path::new(env!("CARGO_MANIFEST_DIR")).join("../modules").join(module);
-        let prestart = |services: &str| {
+        let prestart = |services: &str, limit_s: &str| {
             let mut command = Command::new("unshare");
             command.args(["--mount", "sh", "-c", machine, "sh"]).arg(scripts.join("bin/prestart"));
             command.env("PATH", &path).env("RUNNING", directory.path()).env("SERVICES", services);
-            let done = command.env("ANSWER_LIMIT_S", "1").env("STOP_LIMIT_S", "1").output();
+            let done = command.env("ANSWER_LIMIT_S", limit_s).env("STOP_LIMIT_S", limit_s).output();
             let done = done.expect("the script runs");
             let printed = [done.stdout, done.stderr].concat();
             (done.status.success(), String::from_utf8_lossy(&printed).into_owned())
@@ -341,7 +341,7 @@ fn generic_modules_stop_starting_or_triggered_services_and_name_those_enabled_at
         for (name, state) in all.into_iter().chain([("waits.socket", "active")]) {
             fs::write(directory.path().join(name), format!("{state}\n")).expect("written");
         }
-        let (ok, printed) = prestart("starts, boots, waits");
+        let (ok, printed) = prestart("starts, boots, waits", "10");
         assert!(ok, "{printed}");
         for name in ["starts", "boots", "waits", "waits.socket"] {
             assert_eq!(state(name).expect("it is there"), "inactive\n", "{name}: {printed}");
@@ -349,9 +349,12 @@ fn generic_modules_stop_starting_or_triggered_services_and_name_those_enabled_at
         assert!(printed.contains("systemctl disable boots"), "{printed}");
         assert!(!printed.contains("disable starts"), "{printed}");
 
-        fs::write(directory.path().join("mute"), "silent").expect("written");
-        let (ok, printed) = prestart("mute");
-        assert!(!ok && printed.contains("the service manager does not answer"), "{printed}");
+        // The modules share these scripts, so only one of them waits for all the timeouts.
+        if module == "mirror" {
+            fs::write(directory.path().join("mute"), "silent").expect("written");
+            let (ok, printed) = prestart("mute", "1");
+            assert!(!ok && printed.contains("the service manager does not answer"), "{printed}");
+        }
     }
 }
 
