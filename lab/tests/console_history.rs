@@ -87,6 +87,7 @@ fn a_restart_a_cut_cable_a_dead_secondary_and_a_stop_are_one_incident_each_for_g
 }
 
 #[test]
+#[ignore = "soak: derives one more kind of incident"]
 fn the_death_of_a_member_of_a_farm_is_one_incident() {
     need::root();
     let directory = tempfile::tempdir().expect("a directory");

@@ -215,6 +215,7 @@ fn the_browser_replaces_a_server_adds_one_moves_the_secondary_and_replaces_the_w
 }
 
 #[test]
+#[ignore = "soak: interrupts a change of witness in one more way"]
 fn the_primary_outlives_a_secondary_that_dies_while_a_dead_witness_is_replaced() {
     let mut site = ConsoleSite::start();
     let client = site.client();
@@ -255,6 +256,7 @@ fn the_secondary_takes_over_from_a_primary_that_dies_while_the_witness_is_replac
 }
 
 #[test]
+#[ignore = "soak: interrupts a change of witness in one more way"]
 fn the_old_witness_votes_until_a_firewall_lets_the_new_one_reply() {
     let mut site = ConsoleSite::start();
     let (client, begun) = (site.client(), Instant::now());
@@ -308,6 +310,7 @@ fn a_mirror_returns_to_its_old_secondary_if_the_primary_dies_at_the_end_of_a_mov
 }
 
 #[test]
+#[ignore = "soak: replaces a server in one more situation"]
 fn an_unfit_spare_gets_no_module_and_a_dead_spare_blocks_no_replacement() {
     let mut site = ConsoleSite::start();
     let (refuse, cluster) = (site.path("refuse"), &site.pair.cluster);

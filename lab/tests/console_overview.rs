@@ -202,6 +202,7 @@ fn maintenance_ends_automatically_and_the_api_sends_commands_to_all_nodes() {
 }
 
 #[test]
+#[ignore = "soak: repeats the overview and its actions for a farm"]
 fn a_farm_shows_its_shares_and_a_server_is_emptied() {
     need::browser();
     let directory = tempfile::tempdir().expect("a directory");

@@ -194,6 +194,7 @@ fn old_package(script: &str, text: &str) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "soak: sets up two more applications"]
 fn the_check_step_finds_what_the_last_step_would_refuse_and_offers_repairs() {
     need::browser();
     need::programs(&["redis-server", "redis-cli"]);
@@ -308,6 +309,7 @@ fn the_terminal_offers_the_same_steps_and_a_failed_step_can_be_repeated() {
 }
 
 #[test]
+#[ignore = "soak: sets up one more kind of cluster"]
 fn three_servers_join_for_a_farm_and_each_knows_the_first_admin() {
     let site = OperatedCluster::fresh(&[], &[("web.service", SLEEPER.to_owned())]);
     let [_, b, c] = [0, 1, 2].map(|node| site.printed(node)).map(|(at, code)| at + "=" + &code);

@@ -233,6 +233,7 @@ fn slow_pair(directory: &Path) -> (LaboratoryPair, Browser) {
 /// During a resync, the page must show the progress and the remaining time. After the resync, the
 /// verdict must be "protected".
 #[test]
+#[ignore = "soak: waits for several throttled resyncs"]
 fn an_initial_outdated_or_inconsistent_copy_can_be_chosen_and_a_resync_shows_progress() {
     need::browser();
     need::programs(&["nft"]);

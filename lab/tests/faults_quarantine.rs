@@ -87,6 +87,7 @@ fn an_initial_sync_onto_a_full_directory_asks_quarantines_and_is_reported() {
 }
 
 #[test]
+#[ignore = "soak: repeats in a browser what an ordinary test does by commands"]
 fn the_console_stays_amber_and_lists_the_files_until_they_are_acknowledged() {
     need::browser();
     let directory = tempfile::tempdir().expect("a directory");

@@ -309,6 +309,7 @@ fn writes_renames_and_links_during_a_run_cause_no_false_alarm() {
 }
 
 #[test]
+#[ignore = "soak: repeats in a browser what an ordinary test does by commands"]
 fn the_console_verifies_lists_the_difference_and_repairs_it() {
     need::browser();
     let directory = tempfile::tempdir().expect("a directory");
