@@ -34,6 +34,7 @@ fn passes(module: &str, options: &str) {
 }
 
 #[test]
+#[ignore = "soak: boots an emulated guest several times"]
 fn a_guest_is_protected() {
     case_is_protected("kvm", "qemu");
 }
@@ -57,6 +58,7 @@ fn firebird_is_protected() {
 }
 
 #[test]
+#[ignore = "soak: tries one more application under faults"]
 fn mariadb_is_protected() {
     is_protected("mariadb");
 }

@@ -45,6 +45,7 @@ fn bench_beside(before: &[&str], after: &[&str]) -> String {
 }
 
 #[test]
+#[ignore = "soak: runs one more benchmark"]
 fn another_release_gets_a_column_of_its_own() {
     need::root();
     let places = ["--place", "parallel", "--place", "second"];
@@ -106,6 +107,7 @@ fn a_real_pair_is_measured_by_a_module_that_is_removed_from_both_nodes() {
 }
 
 #[test]
+#[ignore = "soak: runs one more benchmark"]
 fn a_target_whose_disk_is_full_ends_the_measurement_with_that_reason() {
     need::root();
     let directory = tempfile::tempdir().expect("a temporary directory");

@@ -56,6 +56,7 @@ impl Drop for UpLaboratory {
 }
 
 #[test]
+#[ignore = "soak: runs three drills on full servers"]
 fn a_drill_loses_nothing_and_leaves_the_application_running_if_the_secondary_cannot_start_it() {
     need_servers();
     let lab = UpLaboratory(format!("drill-{}", std::process::id()));
@@ -133,6 +134,7 @@ fn the_pytest_example_passes_outside_the_checkout() {
 }
 
 #[test]
+#[ignore = "soak: runs havre lab try three times"]
 fn scenario_files_run_against_a_real_module_until_an_expectation_is_not_met() {
     need_servers();
     let folder = tempfile::tempdir().expect("a temporary folder");

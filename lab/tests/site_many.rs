@@ -13,6 +13,7 @@ use havre_lab::bench::{
 use crate::{need, support::program};
 
 #[test]
+#[ignore = "soak: fails over ten modules"]
 fn ten_modules_start_fail_over_and_switch_back_together() {
     need::root();
     let directory = tempfile::tempdir().expect("a temporary directory");

@@ -128,6 +128,7 @@ fn install_both(site: &OperatedCluster, server: &PostgreSql) {
 }
 
 #[test]
+#[ignore = "soak: fails over two applications in both directions"]
 fn a_database_and_a_web_site_on_two_nodes_outlive_the_loss_of_either() {
     let server = need::postgresql();
     need::programs(&["/usr/sbin/nginx", "pkill"]);

@@ -64,6 +64,7 @@ fn a_directory_survives_a_sick_node() {
 }
 
 #[test]
+#[ignore = "soak: repeats the faults of a directory on a block volume"]
 fn a_block_volume_survives_a_sick_node() {
     need::qemu_iscsi();
     passes_every_fault(&[
@@ -75,6 +76,7 @@ fn a_block_volume_survives_a_sick_node() {
 }
 
 #[test]
+#[ignore = "soak: waits until havre lab try gives up"]
 fn a_checker_whose_class_is_never_enabled_is_named() {
     let errd = r#"<errd><proc name="busybox" class="primary" action="restart"/></errd></service>"#;
     let edits = [

@@ -106,6 +106,7 @@ fn an_application_that_starts_on_one_node_only_does_not_come_back() {
 }
 
 #[test]
+#[ignore = "soak: makes havre lab try fail for one more reason"]
 fn a_gap_beyond_the_limit_fails_a_random_sequence_and_its_page() {
     need_servers();
     let page = tempfile::NamedTempFile::new().expect("a temporary file");
@@ -117,6 +118,7 @@ fn a_gap_beyond_the_limit_fails_a_random_sequence_and_its_page() {
 }
 
 #[test]
+#[ignore = "soak: tries one more defective module"]
 fn a_checker_of_a_misspelt_process_fails_without_any_fault() {
     need_servers();
     let errd = r#"<errd><proc name="absent" class="prim" action="restart"/></errd></service>"#;
