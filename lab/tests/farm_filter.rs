@@ -107,6 +107,7 @@ fn only_the_owner_replies_when_one_node_forwards() {
 }
 
 #[test]
+#[ignore = "soak: tries one more protocol on two farms"]
 fn a_ping_is_answered_once_by_every_node_that_receives_it() {
     need::root();
     need::programs(&["ping"]);
@@ -166,6 +167,7 @@ fn connections_stay_when_their_buckets_move_and_new_ones_follow() {
 }
 
 #[test]
+#[ignore = "soak: an ordinary test keeps connections in user mode"]
 fn connections_stay_when_their_buckets_move_in_user_mode() {
     move_buckets(FilterChoice::User);
 }
@@ -234,6 +236,7 @@ fn announce(farm: &FilterFarm, number: u8) {
 }
 
 #[test]
+#[ignore = "soak: measures a time, so no other test may run beside it"]
 fn a_table_is_switched_in_less_than_fifty_milliseconds() {
     need::root();
     let mut farm = FilterFarm::start(invisible(), &by_third);
@@ -301,6 +304,7 @@ fn shell(farm: &FilterFarm, node: usize, script: &str) -> String {
 }
 
 #[test]
+#[ignore = "soak: an ordinary test shares an address in user mode"]
 fn only_the_owner_replies_in_user_mode_despite_a_strict_reverse_path_filter() {
     need::root();
     need::programs(&["ip", "tc"]);

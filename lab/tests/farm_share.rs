@@ -294,6 +294,7 @@ fn wait_standing(crowd: &Crowd, count: usize) {
 }
 
 #[test]
+#[ignore = "soak: an ordinary test moves a directed address in user mode"]
 fn a_directed_address_resolves_to_the_leader_and_moves_when_the_leader_fails() {
     move_directed_address(FilterChoice::Native);
 }

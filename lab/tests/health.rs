@@ -73,6 +73,7 @@ fn wait_for_code(pair: &LaboratoryPair, node: usize, code: u16) {
 }
 
 #[test]
+#[ignore = "soak: an ordinary test follows a mirror with curl"]
 fn a_load_balancer_follows_the_primary_through_start_switchover_failover_and_stop() {
     let (mut pair, _directory) = start();
     assert_eq!(code(&pair, 0), None, "no daemon, no answer");

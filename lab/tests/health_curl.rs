@@ -108,6 +108,7 @@ fn curl_follows_a_mirror_through_start_failover_and_stop() {
 }
 
 #[test]
+#[ignore = "soak: farm_nodes checks the same replies without curl"]
 fn curl_follows_a_farm_through_start_failover_and_stop() {
     need::root();
     need::programs(&["curl"]);

@@ -39,6 +39,7 @@ fn files_of_the_simulator_pass_on_real_daemons() {
 }
 
 #[test]
+#[ignore = "soak: plays two more scenarios in real time"]
 fn farms_of_the_simulator_pass_on_real_daemons() {
     need::programs(&["nft", "ip"]);
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("a workspace");

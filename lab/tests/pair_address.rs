@@ -94,6 +94,7 @@ fn gap(pair: &mut LaboratoryPair, fault: impl FnOnce(&mut LaboratoryPair)) -> Du
 }
 
 #[test]
+#[ignore = "soak: pair_data checks the holders of the address under the same fault"]
 fn the_address_moves_when_everything_on_the_primary_is_killed_and_its_cable_cut() {
     let (mut pair, _directory) = start();
     for round in 0..rounds() {
@@ -129,6 +130,7 @@ fn a_frozen_daemon_loses_the_address_before_the_other_node_sets_it() {
 }
 
 #[test]
+#[ignore = "soak: pair_data checks the holders of the address under the same fault"]
 fn a_cut_cable_never_makes_two_holders_and_clients_find_the_right_node_after_the_repair() {
     let (mut pair, _directory) = start();
     for round in 0..rounds() {
@@ -145,6 +147,7 @@ fn a_cut_cable_never_makes_two_holders_and_clients_find_the_right_node_after_the
 }
 
 #[test]
+#[ignore = "soak: pair_data checks the holders of the address during switchovers"]
 fn a_switchover_moves_the_address() {
     let (mut pair, _directory) = start();
     for round in 0..rounds() {
@@ -183,6 +186,7 @@ fn name_nodes(pair: &LaboratoryPair, number: usize, hosts: &str) {
 /// both nodes have such an entry. In addition, the first node cannot resolve the second node's name
 /// at all.
 #[test]
+#[ignore = "soak: tries one more fault of name resolution"]
 fn nodes_find_each_other_although_their_names_resolve_wrongly_on_one_of_them() {
     let common = tempfile::tempdir().expect("a temporary directory");
     let (mut pair, _directory) = build(Some(common.path().to_owned()));
