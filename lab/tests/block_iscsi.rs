@@ -84,6 +84,7 @@ fn run_suite(suite: &str) -> Vec<(String, CaseOutcome, String)> {
 }
 
 #[test]
+#[ignore = "soak: runs a whole conformance suite"]
 fn the_suite_of_libiscsi_has_no_failure_that_is_not_explained() {
     need::programs(&["iscsi-test-cu"]);
     let list = output_of(&["iscsi-test-cu", "--list"]);

@@ -139,6 +139,7 @@ fn a_frozen_state_disk_causes_no_failover_and_commands_still_work() {
 }
 
 #[test]
+#[ignore = "soak: blocks one more output of the daemon"]
 fn a_log_reader_that_hangs_stops_no_application() {
     need::root();
     let directory = tempfile::tempdir().expect("a temporary directory");

@@ -130,6 +130,7 @@ fn a_clone_of_the_primary_is_reported_and_changes_nothing() {
 }
 
 #[test]
+#[ignore = "soak: an ordinary test clones the primary"]
 fn a_clone_of_the_secondary_is_reported_with_numeric_addresses_too() {
     need::root();
     a_clone_is_reported_and_changes_nothing(1, false);

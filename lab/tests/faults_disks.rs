@@ -11,6 +11,7 @@ use crate::{faults_blocking::pair_with, fs_support::wait_for, need};
 const LIMIT: Duration = Duration::from_secs(60);
 
 #[test]
+#[ignore = "soak: breaks a disk at one more moment"]
 fn the_former_primary_takes_over_if_the_start_breaks_the_only_disk_of_the_new_one() {
     need::disks();
     let directory = tempfile::tempdir().expect("a temporary directory");

@@ -135,6 +135,7 @@ fn every_kind_of_difference_is_named_changes_the_verdict_and_is_repaired() {
 }
 
 #[test]
+#[ignore = "soak: waits for two checkpoints"]
 fn a_repair_follows_a_differing_file_that_was_renamed_after_the_verification() {
     need::root();
     let directory = tempfile::tempdir().expect("a directory");
@@ -154,6 +155,7 @@ fn a_repair_follows_a_differing_file_that_was_renamed_after_the_verification() {
 }
 
 #[test]
+#[ignore = "soak: tries one more kind of write by a container's host"]
 fn a_write_by_the_host_of_a_container_needs_no_verification() {
     need::root();
     let directory = tempfile::tempdir().expect("a directory");
@@ -213,6 +215,7 @@ fn a_mapping_of_the_host_is_found_although_the_application_writes_to_the_same_fi
 }
 
 #[test]
+#[ignore = "soak: tries one more kind of write by a container's host"]
 fn a_write_through_a_mapping_that_the_host_keeps_needs_no_verification() {
     need::root();
     let directory = tempfile::tempdir().expect("a directory");

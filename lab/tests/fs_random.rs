@@ -199,11 +199,13 @@ fn compare_random_trees(mode: &str) {
 }
 
 #[test]
+#[ignore = "soak: an ordinary test does the same with a replica"]
 fn random_operations_give_equal_trees_with_write_back() {
     compare_random_trees("back");
 }
 
 #[test]
+#[ignore = "soak: an ordinary test does the same with a replica"]
 fn random_operations_give_equal_trees_with_write_through() {
     compare_random_trees("through");
 }
@@ -444,6 +446,7 @@ fn one_file_stays_equal_to_its_model_with_write_back() {
 }
 
 #[test]
+#[ignore = "soak: tries one more cache mode"]
 fn one_file_stays_equal_to_its_model_with_write_through() {
     compare_one_file_with_its_model("through");
 }

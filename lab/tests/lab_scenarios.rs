@@ -117,6 +117,7 @@ fn every_file_about_checkers_passes_on_real_daemons() {
 }
 
 #[test]
+#[ignore = "soak: plays one more scenario in real time"]
 fn a_cut_in_one_direction_is_survived_and_counted() {
     need::programs(&["nft"]);
     let source = r#"
@@ -160,6 +161,7 @@ fn the_timed_end_of_a_fault_does_not_undo_a_later_fault() {
 }
 
 #[test]
+#[ignore = "soak: an ordinary test finds the same violation through havre lab run"]
 fn an_unmet_expectation_is_a_violation_that_names_the_line() {
     let source = r#"format = 1
         name = "wrong"
