@@ -102,10 +102,19 @@ fn checkers_pass(wanted: impl Fn(&str) -> bool) {
     });
 }
 
-/// The longest `t-chk` scenarios. Only the ignored soak test runs them.
+/// `lab_checkers` tests the other kinds of checker.
+#[test]
+fn checkers_of_ports_interfaces_hosts_and_services_act_on_real_daemons() {
+    let names =
+        ["t-chk-02b-tcp-stopstart", "t-chk-04-interface", "t-chk-05-ping", "t-chk-09-service"];
+    checkers_pass(|name| names.contains(&name));
+}
+
+/// The longest `t-chk` scenarios. They run together with the other long files about checkers.
 const LONG: [&str; 2] = ["t-chk-02a-tcp-restart", "t-chk-03b-shared-target"];
 
 #[test]
+#[ignore = "soak: runs a cluster for each scenario"]
 fn acceptance_tests_of_checkers_pass_on_real_daemons() {
     checkers_pass(|name| name.starts_with("t-chk-") && !LONG.contains(&name));
 }

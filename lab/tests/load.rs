@@ -5,13 +5,14 @@ use havre_harness::TestLoad;
 
 /// Prefixes of test names, each with its load. The first matching prefix applies. A test that
 /// matches none is [`TestLoad::Moderate`].
-const LOADS: [(&str, TestLoad); 20] = [
+const LOADS: [(&str, TestLoad); 21] = [
     ("console_access::a_browser_that_trusts", TestLoad::Exclusive),
     ("farm_filter::a_table_is_switched_in_less_than", TestLoad::Exclusive),
     ("farm_share::each_client_is_answered", TestLoad::Exclusive),
     ("block_iscsi::the_suite_of_libiscsi", TestLoad::Busy),
     ("filter_kernel::", TestLoad::Busy),
     ("lab_scenarios::acceptance_tests_of_checkers", TestLoad::Busy),
+    ("lab_scenarios::checkers_of", TestLoad::Moderate),
     ("lab_scenarios::every_file_about_checkers", TestLoad::Exclusive),
     ("pair_address::", TestLoad::Busy),
     ("site_applications::a_guest", TestLoad::Busy),

@@ -137,18 +137,23 @@ fn assert_lab_passes(arguments: &[&str]) {
     assert!(done.status.success(), "havre lab {}: {}", arguments.join(" "), done.status);
 }
 
+#[track_caller]
+fn assert_power_cuts_pass(sequence: &str) {
+    assert_lab_passes(&["power", "-v", "--rounds", &rounds().to_string(), "--only", sequence]);
+}
+
+/// The secondary loses the data that it had received but not yet written. It then boots before the
+/// primary does.
 #[test]
+fn a_power_cut_of_both_nodes_loses_no_acknowledged_record() {
+    assert_power_cuts_pass("both,at-once,second,witness,secondary-returns-first");
+}
+
+#[test]
+#[ignore = "soak: cuts the power in two more sequences"]
 fn power_cuts_lose_no_acknowledged_record_in_the_worst_sequences() {
-    let rounds = rounds().to_string();
-    for arguments in [
-        // The secondary loses the data that it had received but not yet written. It then boots
-        // before the primary does.
-        "both,at-once,second,witness,secondary-returns-first",
-        "both,resync,none,alone,two-disks",
-        "both,primary-dies-first,second,witness,again",
-    ] {
-        assert_lab_passes(&["power", "-v", "--rounds", &rounds, "--only", arguments]);
-    }
+    assert_power_cuts_pass("both,resync,none,alone,two-disks");
+    assert_power_cuts_pass("both,primary-dies-first,second,witness,again");
 }
 
 /// The archive was created by the first release, with `havre lab store PROGRAM FILE`.

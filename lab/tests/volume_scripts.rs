@@ -277,12 +277,19 @@ fn the_regression_scripts_of_the_simulator_end_in_equal_copies() {
     }
 }
 
-/// Runs random scripts for the seeds 1 to 20. `HAVRE_SEED=100-900` selects other seeds.
+/// Runs random scripts for the seeds 1 to 4. `HAVRE_SEED=100-900` selects other seeds.
 #[test]
 fn random_scripts_of_the_simulator_end_in_equal_copies() {
     need::root();
-    let seeds = std::env::var("HAVRE_SEED").unwrap_or_else(|_| "1-20".into());
+    let seeds = std::env::var("HAVRE_SEED").unwrap_or_else(|_| "1-4".into());
     let (first, last) = seeds.split_once('-').unwrap_or((&seeds, &seeds));
     let [first, last] = [first, last].map(|seed| seed.parse().expect("HAVRE_SEED is FIRST-LAST"));
     (first..=last).for_each(|seed| play(&drawn(seed), seed));
+}
+
+#[test]
+#[ignore = "soak: plays more seeds"]
+fn more_random_scripts_end_in_equal_copies() {
+    need::root();
+    (5..=20).for_each(|seed| play(&drawn(seed), seed));
 }
