@@ -136,23 +136,43 @@ fn by_scenario(mutant: &Mutant) -> bool {
     BY_SCENARIO.iter().any(|(known, _)| known == mutant)
 }
 
-#[test]
-fn some_planted_bugs_are_found_by_their_scenarios() {
+fn load_scenario(name: &str) -> (Engine, Scenario) {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios");
-    let mut missed = Vec::new();
-    for (mutant, name) in BY_SCENARIO {
-        let path = folder.join(name).with_extension("toml");
-        let source = std::fs::read_to_string(&path).expect("a scenario is readable");
-        let scenario = Scenario::parse(name, &source).unwrap_or_else(|error| panic!("{error}"));
-        let engine = if name.starts_with("clones/") { Engine::Turmoil } else { Engine::Direct };
+    let path = folder.join(name).with_extension("toml");
+    let source = std::fs::read_to_string(&path).expect("a scenario is readable");
+    let scenario = Scenario::parse(name, &source).unwrap_or_else(|error| panic!("{error}"));
+    let engine = if name.starts_with("clones/") { Engine::Turmoil } else { Engine::Direct };
+    (engine, scenario)
+}
+
+#[test]
+#[ignore = "soak: an ordinary test runs only the seed that exposes each bug"]
+fn the_scenarios_of_planted_bugs_pass_every_run_without_them() {
+    for (_, name) in BY_SCENARIO {
+        let (engine, scenario) = load_scenario(name);
         let clean = run_scenario(engine, &scenario, 1, scenario.runs);
         assert!(matches!(clean, ScenarioResult::Passed), "{name} without a bug: {clean:?}");
+    }
+}
+
+#[test]
+fn some_planted_bugs_are_found_by_their_scenarios() {
+    let mut missed = Vec::new();
+    for (mutant, name) in BY_SCENARIO {
+        let (engine, scenario) = load_scenario(name);
         mutant::select(Some(mutant));
         let verdict = run_scenario(engine, &scenario, 1, scenario.runs);
         mutant::select(None);
-        if !matches!(verdict, ScenarioResult::Violated { .. }) {
+        let ScenarioResult::Violated { seed, .. } = verdict else {
             missed.push((mutant, name, verdict));
-        }
+            continue;
+        };
+        let report = fuzz::perform(engine, &scenario.plan, seed, RunOptions::default());
+        let clean = fuzz::judge(&scenario.plan, [report]);
+        assert!(
+            !matches!(clean, ScenarioResult::Violated { .. }),
+            "{name} without a bug: {clean:?}"
+        );
     }
     assert!(missed.is_empty(), "not found: {missed:?}");
 }

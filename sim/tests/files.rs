@@ -40,6 +40,7 @@ fn every_regression_script_passes() {
 }
 
 #[test]
+#[ignore = "soak: searches all scripts and up to 500 seeds for each bug"]
 fn each_planted_bug_is_found_by_a_script_or_a_seed() {
     for planted in Mutant::ALL.iter().filter(|mutant| mutant.name().starts_with("File")) {
         mutant::select(Some(*planted));

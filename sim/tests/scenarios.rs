@@ -8,9 +8,10 @@ use havre_sim::{
     scenario::Scenario,
 };
 
-/// The maximum number of runs per file in the first attempt. It keeps the suite fast in a debug
-/// build.
+/// The number of runs per file in a thorough check, unless the file or the engine asks for fewer.
 const RUNS_MAX: u32 = 6;
+/// The number of runs per file in a quick check.
+const RUNS_QUICK: u32 = 2;
 
 fn files(folder: &Path, into: &mut Vec<PathBuf>) {
     let entries = std::fs::read_dir(folder).expect("the folder of scenarios is readable");
@@ -25,6 +26,14 @@ fn files(folder: &Path, into: &mut Vec<PathBuf>) {
 }
 
 fn check(engine: Engine, folder: &str, at_least: usize) {
+    check_runs(engine, folder, at_least, RUNS_MAX);
+}
+
+fn check_quickly(engine: Engine, folder: &str, at_least: usize) {
+    check_runs(engine, folder, at_least, RUNS_QUICK);
+}
+
+fn check_runs(engine: Engine, folder: &str, at_least: usize, runs_max: u32) {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios").join(folder);
     let mut paths = Vec::new();
     files(&root, &mut paths);
@@ -36,7 +45,11 @@ fn check(engine: Engine, folder: &str, at_least: usize) {
         let source = std::fs::read_to_string(&path).expect("a scenario is readable");
         let scenario = Scenario::parse(&name, &source).unwrap_or_else(|error| panic!("{error}"));
         let first = engine.runs_first(scenario.runs).min(RUNS_MAX);
-        match run_scenario(engine, &scenario, 1, first) {
+        let mut result = run_scenario(engine, &scenario, 1, first.min(runs_max));
+        if runs_max < first && matches!(result, ScenarioResult::Inconclusive(_)) {
+            result = run_scenario(engine, &scenario, 1, first);
+        }
+        match result {
             ScenarioResult::Violated { seed, violation } => wrong.push(format!(
                 "{name}: {}: {}; havre-sim replay --engine {} --scenario \
                  scenarios/{folder}/{name} --seed {seed}",
@@ -59,12 +72,12 @@ fn check(engine: Engine, folder: &str, at_least: usize) {
 
 #[test]
 fn every_scenario_of_a_mirror_passes() {
-    check(Engine::Direct, "mirror", 24);
+    check_quickly(Engine::Direct, "mirror", 24);
 }
 
 #[test]
 fn every_scenario_of_replication_passes() {
-    check(Engine::Direct, "replication", 4);
+    check_quickly(Engine::Direct, "replication", 4);
 }
 
 #[test]
@@ -79,7 +92,7 @@ fn every_scenario_of_quorum_shows_what_its_policy_promises() {
 
 #[test]
 fn every_scenario_of_a_farm_passes() {
-    check(Engine::Direct, "farm", 14);
+    check_quickly(Engine::Direct, "farm", 14);
 }
 
 #[test]
@@ -90,7 +103,7 @@ fn every_scenario_of_a_farm_passes_with_the_production_agent() {
 
 #[test]
 fn every_scenario_of_checkers_passes() {
-    check(Engine::Direct, "checkers", 18);
+    check_quickly(Engine::Direct, "checkers", 18);
 }
 
 #[test]
@@ -101,17 +114,17 @@ fn every_scenario_of_checkers_passes_with_the_production_agent() {
 
 #[test]
 fn the_application_comes_back_without_an_administrator() {
-    check(Engine::Direct, "unattended", 7);
+    check_quickly(Engine::Direct, "unattended", 7);
 }
 
 #[test]
 fn every_scenario_of_membership_changes_passes() {
-    check(Engine::Direct, "members", 7);
+    check_quickly(Engine::Direct, "members", 7);
 }
 
 #[test]
 fn every_scenario_of_unavoidable_waits_passes() {
-    check(Engine::Direct, "waits", 8);
+    check_quickly(Engine::Direct, "waits", 8);
 }
 
 #[test]
@@ -137,10 +150,11 @@ fn every_scenario_of_quorum_shows_what_its_policy_promises_with_the_production_a
 
 #[test]
 fn every_scenario_of_sick_nodes_passes() {
-    check(Engine::Direct, "sick", 12);
+    check_quickly(Engine::Direct, "sick", 12);
 }
 
 #[test]
+#[ignore = "soak: an ordinary test runs these scenarios on the direct engine"]
 fn every_scenario_of_sick_nodes_passes_with_the_production_agent() {
     check(Engine::Turmoil, "sick", 12);
 }
@@ -148,4 +162,17 @@ fn every_scenario_of_sick_nodes_passes_with_the_production_agent() {
 #[test]
 fn every_scenario_of_clones_passes_with_the_production_agent() {
     check(Engine::Turmoil, "clones", 2);
+}
+
+#[test]
+#[ignore = "soak: repeats the quick checks with more seeds"]
+fn the_scenarios_pass_with_more_seeds() {
+    check(Engine::Direct, "mirror", 24);
+    check(Engine::Direct, "replication", 4);
+    check(Engine::Direct, "farm", 14);
+    check(Engine::Direct, "checkers", 18);
+    check(Engine::Direct, "unattended", 7);
+    check(Engine::Direct, "members", 7);
+    check(Engine::Direct, "waits", 8);
+    check(Engine::Direct, "sick", 12);
 }
