@@ -56,7 +56,8 @@ fn tests(root: &Path, filter: &str) -> Result<String> {
 /// campaign of random faults.
 fn simulator(budget: &str) -> Vec<String> {
     let build = "--locked --profile dist --package havre-sim";
-    let planted = format!("test {build} --test main -- --ignored found_within_the_seed_limit");
+    let searches = "found_within_the_seed_limit random_plans_find_the_planted_bugs";
+    let planted = format!("test {build} --test main -- --ignored {searches}");
     let fuzz = |options| format!("run {build} -- fuzz --budget {budget} {options}");
     let others = [
         "files enumerate --depth 4",
