@@ -1,14 +1,27 @@
-//! Tests two disk faults: the new primary's disk fails during a switchover, and the secondary
-//! cannot write records to its state directory.
+//! Tests disk faults: the new primary's disk fails during a switchover, the secondary cannot write
+//! records to its state directory, and a mirror and its dependency have full disks.
 
-use std::{fs, process::Command, time::Duration};
+use std::{
+    fs,
+    process::Command,
+    thread,
+    time::{Duration, Instant},
+};
 
 use havre_core::{effect::ModuleCommand, status::State};
 use havre_lab::machines::disks::Disks;
 
-use crate::{faults_blocking::pair_with, fs_support::wait_for, need};
+use crate::{
+    fault_support::{mirror, two_nodes},
+    faults_blocking::pair_with,
+    fs_support::wait_for,
+    need,
+    site::OperatedCluster,
+};
 
 const LIMIT: Duration = Duration::from_secs(60);
+/// This is longer than the 15 s after which a primary with a full disk hands over.
+const STAY: Duration = Duration::from_secs(25);
 
 #[test]
 #[ignore = "soak: breaks a disk at one more moment"]
@@ -60,4 +73,72 @@ fn a_maintenance_tool_sees_the_real_file_system_while_the_pair_runs() {
         pair.cluster.havre(node, &["volume", "maintain", "--", "false"]).expect_err("it fails");
     }
     assert_eq!(pair.wait_until_whole(LIMIT).expect("both serve"), 0);
+}
+
+/// Starts the mirror `db`, and the mirror `front` that depends on it, with the first node as
+/// primary. Each copy is on a small tmpfs of its own, which is mounted on `data/MODULE`.
+fn dependent_mirrors() -> OperatedCluster {
+    let mut site = OperatedCluster::build(|place| {
+        let own = place.join("data");
+        let mut front = mirror(&own.join("front/files"), &[]);
+        front.name = "front".into();
+        let checker = r#"<check><module name="db"/></check></service>"#;
+        front.userconfig = front.userconfig.replace("</service>", checker);
+        two_nodes(&own, vec![mirror(&own.join("db/files"), &[]), front])
+    });
+    for node in [0, 1] {
+        for disk in ["data/db", "data/front"] {
+            let disk = site.path(disk).display().to_string();
+            site.shell(node, &format!("mkdir {disk} && mount -t tmpfs -o size=40m tmpfs {disk}"));
+            site.shell(node, &format!("mkdir {disk}/files"));
+        }
+        site.start(node);
+    }
+    for module in ["db", "front"] {
+        site.commands(0, &format!("prim -m {module}"));
+        site.reaches(0, module, &[State::Alone]);
+        site.commands(1, &format!("second -m {module}"));
+        assert_eq!(site.whole(module), 0);
+    }
+    site
+}
+
+#[test]
+#[ignore = "soak: watches for 25 s that nothing moves"]
+fn a_dependency_leaves_its_full_disk_only_when_its_dependent_has_room_on_the_other_node() {
+    need::root();
+    let site = dependent_mirrors();
+    let data = site.path("data").display().to_string();
+    let fill = |node, module: &str| {
+        let output = site.shell(node, &format!("! LC_ALL=C cat /dev/zero >{data}/{module}/filler"));
+        assert!(output.contains("No space left on device"), "{output}");
+    };
+    let starts = ["db", "front"].map(|module| (module, site.status(0, module).starts));
+
+    fill(1, "front");
+    site.shell(
+        0,
+        &format!("dd if=/dev/urandom of={data}/front/files/new bs=1M count=3 conv=fsync"),
+    );
+    let checksum = |node| site.shell(node, &format!("sha256sum {data}/front/files/new"));
+    let written = checksum(0);
+    site.reaches(0, "front", &[State::Alone]);
+    fill(0, "db");
+
+    let begun = Instant::now();
+    while begun.elapsed() < STAY {
+        for (module, before) in starts {
+            let status = site.status(0, module);
+            assert!(status.application && status.starts == before, "{}", site.log(0, module));
+            assert!(!site.status(1, module).application, "{}", site.log(1, module));
+        }
+        thread::sleep(Duration::from_millis(200));
+    }
+
+    site.shell(1, &format!("rm {data}/front/filler"));
+    for module in ["db", "front"] {
+        site.reaches(1, module, &[State::Prim, State::Alone]);
+        assert!(!site.status(0, module).application, "{}", site.log(0, module));
+    }
+    assert_eq!(checksum(1), written);
 }
