@@ -43,5 +43,6 @@ pub mod network;
 pub mod process;
 pub mod storage;
 
+// Many tests spend their time waiting for a disk, a process or a timeout.
 #[cfg(test)]
-havre_harness::install!();
+havre_harness::install!(|_| havre_harness::TestLoad::Moderate);
