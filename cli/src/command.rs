@@ -12,10 +12,15 @@ use clap::Args;
 use havre_console::choice::last_resort::WitnessUse;
 use havre_core::{
     effect::ModuleCommand,
-    status::{ModuleStatus, RefusalCode, State},
+    status::{Arbiter, ModuleStatus, RefusalCode, State},
 };
 use havre_runtime::{
-    api::{command::word_of, health::serves, routes::checks::plain_word},
+    api::{
+        client::{AdminClient, ClientError},
+        command::word_of,
+        health::serves,
+        routes::checks::plain_word,
+    },
     terminal::print,
 };
 
@@ -124,9 +129,27 @@ pub(super) fn prim(target: &DaemonTarget, args: &PrimArgs) -> Result<ExitCode> {
     };
     with_client(target, async |client| {
         let name = meant(&client, &args.module).await?;
-        client.post::<()>(&format!("/api/v1/settings/{name}/witness"), &witness).await?;
+        match client.post::<()>(&format!("/api/v1/settings/{name}/witness"), &witness).await {
+            Err(ClientError::Silent) if is_started_with(&client, &name, witness).await => {}
+            reply => reply?,
+        }
         under_way(command, &name).map(|()| ExitCode::SUCCESS)
     })
+}
+
+/// Finds out whether a request has worked although its reply was lost. It can release a waiting
+/// membership change, which restarts the API.
+async fn is_started_with(client: &AdminClient, name: &str, wanted: WitnessUse) -> bool {
+    let has_worked = |status: ModuleStatus| {
+        let uses_witness = status.safeguards.is_some_and(|it| it.arbiter == Arbiter::Witness);
+        status.state != State::Stop && uses_witness == matches!(wanted, WitnessUse::Enable)
+    };
+    let wait = async {
+        while !client.module_status(name).await.is_ok_and(has_worked) {
+            tokio::time::sleep(POLL).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(15), wait).await.is_ok()
 }
 
 /// Runs `havre second`.
