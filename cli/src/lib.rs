@@ -359,6 +359,8 @@ impl DaemonTarget {
 }
 
 fn block_on<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
+    // With a trait object, tokio's scheduler is not compiled again for each command.
+    let work: std::pin::Pin<Box<dyn Future<Output = _>>> = Box::pin(work);
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(work)
 }
 

@@ -25,6 +25,7 @@ use havre_core::{
     status::{Arbiter, ModuleStatus},
     verdict::DataChoice,
 };
+use havre_runtime::system::tasks;
 use serde::Deserialize;
 
 use self::procedure::ChosenData;
@@ -144,7 +145,7 @@ async fn choose(
 async fn carry_out(visit: Visit, chosen: ChosenData) -> FormResult {
     let l = visit.language;
     // Use a separate task, so that closing the browser cannot leave both servers stopped.
-    let work = tokio::spawn(async move { chosen.carry_out(&visit.console, &visit.caller()).await });
+    let work = tasks::spawn(async move { chosen.carry_out(&visit.console, &visit.caller()).await });
     match tokio::time::timeout(ANSWER_LIMIT, work).await {
         Ok(Ok(Ok(()))) => Ok(FormAnswer::GoTo("/".to_owned())),
         Ok(Ok(Err(failure))) => Err(words::failed(l, failure).into()),

@@ -9,10 +9,13 @@ use axum::{
 };
 use futures_util::future::join_all;
 use havre_core::effect::ModuleCommand;
-use havre_runtime::api::{
-    command::command_named,
-    routes::{Caller, RefusedRequest},
-    sequence,
+use havre_runtime::{
+    api::{
+        command::command_named,
+        routes::{Caller, RefusedRequest},
+        sequence,
+    },
+    system::tasks,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -120,7 +123,7 @@ async fn run_command(
     };
     // Use a separate task, so that the work continues if the client disconnects. Otherwise only
     // some of the nodes might be stopped.
-    let given = tokio::spawn(async move { give(&console, &caller, &name, command, &nodes).await });
+    let given = tasks::spawn(async move { give(&console, &caller, &name, command, &nodes).await });
     let outcomes = given.await.expect("the task is never aborted");
     let refusal = |one: &NodeCommandOutcome| Some(format!("{}: {}", one.node, one.error.as_ref()?));
     match outcomes.iter().map(refusal).collect::<Option<Vec<_>>>() {

@@ -7,7 +7,7 @@
 use std::{sync::Arc, time::Duration};
 
 use axum::{Json, extract::State, http::StatusCode, routing::post};
-use havre_runtime::api::routes::RefusedRequest;
+use havre_runtime::{api::routes::RefusedRequest, system::tasks};
 use tracing::debug;
 
 use crate::{
@@ -39,7 +39,7 @@ async fn take(
 pub(crate) async fn keep(console: Arc<Console>) {
     let others = console.nodes().iter().filter(|node| *node != console.own_name());
     for node in others.filter(|_| console.ports.admin.is_some()) {
-        tokio::spawn(keep_with(Arc::clone(&console), node.clone()));
+        tasks::spawn(keep_with(Arc::clone(&console), node.clone()));
     }
 }
 

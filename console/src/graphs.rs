@@ -15,6 +15,7 @@ mod series;
 mod sharing;
 mod words;
 
+use havre_runtime::system::tasks;
 use std::{
     collections::{BTreeMap, VecDeque},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -52,7 +53,7 @@ pub(crate) fn routes(table: &mut RouteTable) {
 
 pub(crate) async fn keep(console: Arc<Console>) {
     for node in console.nodes().iter().filter(|node| *node != console.own_name()) {
-        tokio::spawn(sharing::follow(Arc::clone(&console), node.clone()));
+        tasks::spawn(sharing::follow(Arc::clone(&console), node.clone()));
     }
     sampler::keep(console).await;
 }

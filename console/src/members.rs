@@ -31,6 +31,7 @@ use havre_runtime::{
     events::time::now_ms,
     network::cluster::random,
     node::daemon::{CONSOLE_PORT_DEFAULT, layout::LayoutDesk},
+    system::tasks,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -219,7 +220,7 @@ async fn change(
     console.state::<MembersState>().move_failure.send_replace(None);
     let console = Arc::clone(console);
     // A task of its own finishes the change even if the client hangs up.
-    let task = tokio::spawn(async move {
+    let task = tasks::spawn(async move {
         let mut what = format!("change members {}", serde_json::to_string(&request.edit)?);
         what.extend(request.also_remove.iter().map(|node| format!(", and remove {node:?}")));
         let mut shown = None;

@@ -13,6 +13,7 @@
 pub(crate) mod http;
 mod proxy;
 
+use havre_runtime::system::tasks;
 use std::sync::Arc;
 
 use rustls::{
@@ -82,7 +83,7 @@ pub(crate) async fn verify(
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Error> + Send + 'static,
 ) -> Result<T, Error> {
-    tokio::task::spawn_blocking(work).await.map_err(general)?
+    tasks::spawn_blocking(work).await.map_err(general)?
 }
 
 fn general(error: impl ToString) -> Error {

@@ -10,6 +10,7 @@ use havre_core::{
     restoration::admission::RestoreState,
     verdict::{Protection, VerdictCause},
 };
+use havre_runtime::system::tasks;
 use maud::{Markup, html};
 
 use crate::{
@@ -87,7 +88,7 @@ async fn overview(visit: Visit) -> Markup {
 /// Renders the module's last incident. Returns `None` while the logs are still being read.
 async fn last_incident(visit: &Visit, module: &ModuleOverview) -> Option<Markup> {
     let (l, console, name) = (visit.language, visit.console.clone(), module.name.clone());
-    let read = tokio::spawn(async move { history::last_incident(&console, l, &name).await });
+    let read = tasks::spawn(async move { history::last_incident(&console, l, &name).await });
     let last = tokio::time::timeout(HISTORY_LIMIT, read).await.ok()?.ok().flatten();
     Some(html! { @if let Some((ms, what)) = last { p.help { (moment(ms)) " · " (what) } } })
 }

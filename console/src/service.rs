@@ -10,6 +10,7 @@ use axum::{
 use havre_runtime::{
     api::thread::ServiceThread,
     node::daemon::{ConsoleContext, RunningConsole},
+    system::tasks,
 };
 use tokio::sync::watch;
 
@@ -48,17 +49,17 @@ pub fn start(
     let table = all_routes();
     let routes = table.for_members().with_state(Arc::clone(&console));
     let thread = ServiceThread::start("console", async move {
-        tokio::spawn(crate::application::maintenance::keep(Arc::clone(&console)));
-        tokio::spawn(crate::watcher::keep(Arc::clone(&console)));
-        tokio::spawn(crate::history::facts::keep(Arc::clone(&console)));
-        tokio::spawn(crate::graphs::keep(Arc::clone(&console)));
-        tokio::spawn(crate::alarms::keep(Arc::clone(&console)));
-        tokio::spawn(crate::backup::keep(Arc::clone(&console)));
-        tokio::spawn(crate::drill::keep(Arc::clone(&console)));
-        tokio::spawn(crate::members::adopt_modules(Arc::clone(&console)));
-        tokio::spawn(crate::members::fetch_newer_settings(Arc::clone(&console)));
-        tokio::spawn(crate::exchange::keep(Arc::clone(&console)));
-        tokio::spawn(crate::access::serve(console, table));
+        tasks::spawn(crate::application::maintenance::keep(Arc::clone(&console)));
+        tasks::spawn(crate::watcher::keep(Arc::clone(&console)));
+        tasks::spawn(crate::history::facts::keep(Arc::clone(&console)));
+        tasks::spawn(crate::graphs::keep(Arc::clone(&console)));
+        tasks::spawn(crate::alarms::keep(Arc::clone(&console)));
+        tasks::spawn(crate::backup::keep(Arc::clone(&console)));
+        tasks::spawn(crate::drill::keep(Arc::clone(&console)));
+        tasks::spawn(crate::members::adopt_modules(Arc::clone(&console)));
+        tasks::spawn(crate::members::fetch_newer_settings(Arc::clone(&console)));
+        tasks::spawn(crate::exchange::keep(Arc::clone(&console)));
+        tasks::spawn(crate::access::serve(console, table));
         std::future::pending().await
     })?;
     Ok(RunningConsole { routes, thread })

@@ -36,7 +36,7 @@ pub mod words;
 use std::fmt::Display;
 
 use axum::http::StatusCode;
-use havre_runtime::api::routes::RefusedRequest;
+use havre_runtime::{api::routes::RefusedRequest, system::tasks};
 use thiserror::Error;
 
 use crate::{page::answer::FormRefusal, routes::RouteTable};
@@ -85,6 +85,6 @@ impl From<SetupRefusal> for RefusedRequest {
 async fn blocking<T: Send + 'static, E: Display>(
     work: impl FnOnce() -> Result<T, E> + Send + 'static,
 ) -> SetupResult<T> {
-    let done = tokio::task::spawn_blocking(|| work().map_err(SetupRefusal::quoting));
+    let done = tasks::spawn_blocking(|| work().map_err(SetupRefusal::quoting));
     done.await.map_err(SetupRefusal::quoting)?
 }

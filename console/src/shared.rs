@@ -18,6 +18,7 @@ use havre_runtime::{
     events::time::now_ms,
     network::cluster::ClusterMembership,
     system::store::{Store, StoreError},
+    system::tasks,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -173,7 +174,7 @@ impl SharedSettings {
         edit: impl FnOnce(&mut SharedEntries) -> Result<(), SharedError> + Send + 'static,
     ) -> Result<(), SharedError> {
         let this = self.clone();
-        tokio::task::spawn_blocking(move || {
+        tasks::spawn_blocking(move || {
             let store = this.store.lock().unwrap_or_else(PoisonError::into_inner);
             let mut entries = this.all();
             edit(&mut entries)?;

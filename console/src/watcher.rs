@@ -21,6 +21,7 @@ use havre_runtime::{
     api::{NodeDescription, NodeSnapshot},
     events::time::now_ms,
     packages::ModuleFolders,
+    system::tasks,
 };
 use tokio::{
     sync::{Notify, mpsc},
@@ -55,10 +56,10 @@ type EventSender = mpsc::Sender<ClusterStatusEvent>;
 pub(crate) async fn keep(console: Arc<Console>) {
     let (sender, mut receiver) = mpsc::channel(EVENTS_MAX);
     let reread = Arc::new(Notify::new());
-    tokio::spawn(follow_agent(Arc::clone(&console), sender.clone(), Arc::clone(&reread)));
-    tokio::spawn(follow_folders(Arc::clone(&console), sender.clone(), reread));
+    tasks::spawn(follow_agent(Arc::clone(&console), sender.clone(), Arc::clone(&reread)));
+    tasks::spawn(follow_folders(Arc::clone(&console), sender.clone(), reread));
     for node in console.nodes().iter().filter(|node| *node != console.own_name()) {
-        tokio::spawn(peer::follow(Arc::clone(&console), node.clone(), sender.clone()));
+        tasks::spawn(peer::follow(Arc::clone(&console), node.clone(), sender.clone()));
     }
     let mut draft = ClusterStatusDraft::new(console.nodes(), now_ms());
     let mut batch = Vec::new();
@@ -128,7 +129,7 @@ async fn follow_folders(
     loop {
         let own = Arc::clone(&console);
         let read = move || ModuleFolders::of(own.state_dir()).active(own.membership.config());
-        match tokio::task::spawn_blocking(read).await.ok()? {
+        match tasks::spawn_blocking(read).await.ok()? {
             Ok(modules) => {
                 let modules = modules.into_values().map(Arc::new).collect();
                 sender.send(ClusterStatusEvent::Installed(modules)).await.ok()?;

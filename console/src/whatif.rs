@@ -19,7 +19,7 @@ use axum::{
     response::{IntoResponse, Response},
     routing::get,
 };
-use havre_runtime::packages::InstalledModule;
+use havre_runtime::{packages::InstalledModule, system::tasks};
 use maud::{Markup, html};
 use serde::Deserialize;
 use tokio::{process::Command, sync::Semaphore};
@@ -136,7 +136,7 @@ fn result(state_dir: PathBuf, module: Arc<InstalledModule>) -> Option<Arc<Result
     }
     let name = module.name.clone();
     all.insert(name.clone(), Simulation { of: module, begun: Instant::now(), result: None });
-    tokio::spawn(async move {
+    tasks::spawn(async move {
         let result = Arc::new(simulate(&state_dir, &name).await);
         simulations().entry(name).and_modify(|it| it.result = Some(result));
     });

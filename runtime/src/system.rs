@@ -18,5 +18,6 @@ pub mod probe;
 pub mod script;
 pub mod storage;
 pub mod store;
+pub mod tasks;
 pub mod vip;
 pub mod watchdog;

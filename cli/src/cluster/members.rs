@@ -122,8 +122,7 @@ pub(crate) enum MembersCommand {
 }
 
 pub(super) fn run(dir: &Path, command: MembersCommand) -> Result<ExitCode> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(execute(&AdminClient::of(dir), command))
+    crate::block_on(execute(&AdminClient::of(dir), command))
 }
 
 async fn execute(client: &AdminClient, command: MembersCommand) -> Result<ExitCode> {

@@ -7,10 +7,9 @@
 use std::{collections::BTreeMap, num::NonZeroU32};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use havre_runtime::events::time::now_ms;
+use havre_runtime::{events::time::now_ms, system::tasks};
 use ring::pbkdf2::{self, PBKDF2_HMAC_SHA512};
 use serde::{Deserialize, Serialize};
-use tokio::task::spawn_blocking;
 
 use super::{AccessError, directory, provider, secrets};
 use crate::{shared::SharedSettings, visit::AccountRole};
@@ -133,7 +132,7 @@ impl PasswordHash {
             pbkdf2::derive(PBKDF2_HMAC_SHA512, ROUNDS, salt.as_bytes(), text.as_bytes(), &mut hash);
             Self { rounds: ROUNDS, salt, hash: STANDARD.encode(hash) }
         };
-        Ok(spawn_blocking(derive).await?)
+        Ok(tasks::spawn_blocking(derive).await?)
     }
 
     pub(super) async fn matches(self, password: &str) -> bool {
@@ -142,7 +141,7 @@ impl PasswordHash {
             let salt = self.salt.as_bytes();
             pbkdf2::verify(PBKDF2_HMAC_SHA512, self.rounds, salt, text.as_bytes(), &hash).is_ok()
         };
-        spawn_blocking(verify).await.unwrap_or(false)
+        tasks::spawn_blocking(verify).await.unwrap_or(false)
     }
 }
 

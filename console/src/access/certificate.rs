@@ -10,7 +10,7 @@ pub(super) mod authority;
 
 use std::{collections::BTreeSet, path::Path, sync::Arc, time::Duration};
 
-use havre_runtime::{events::time::now_ms, network::cluster::ClusterMembership};
+use havre_runtime::{events::time::now_ms, network::cluster::ClusterMembership, system::tasks};
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, SHA256, digest};
 use rustls::{
     CertificateError, ServerConfig,
@@ -150,7 +150,7 @@ pub(super) async fn adopt(
 pub(super) async fn start(console: &Arc<Console>) -> impl Fn() -> Arc<ServerConfig> + use<> {
     let mut shown = console.state::<AccessState>().certificate.shown.subscribe();
     let (console, mut changes) = (Arc::clone(console), console.shared.changes());
-    tokio::spawn(async move {
+    tasks::spawn(async move {
         loop {
             if let Err(error) = review(&console).await {
                 warn!(%error, "cannot renew or store the console's certificate");

@@ -10,7 +10,10 @@ use axum::{
     routing::{get, post},
 };
 use futures_util::future::join_all;
-use havre_runtime::api::routes::{Caller, RefusedRequest};
+use havre_runtime::{
+    api::routes::{Caller, RefusedRequest},
+    system::tasks,
+};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
@@ -135,7 +138,7 @@ impl AccessChange {
         caller: Caller,
     ) -> Result<(), AccessError> {
         let console = Arc::clone(console);
-        let made = tokio::spawn(async move {
+        let made = tasks::spawn(async move {
             let _turn = console.state::<AccessState>().changing.lock().await;
             self.apply(&console).await?;
             console.note(&caller, &format!("console {}", self.command()), "done");

@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use havre_runtime::network::transport::visitors::network;
+use havre_runtime::{network::transport::visitors::network, system::tasks};
 use tokio::{
     sync::OwnedMutexGuard,
     time::{Instant, sleep_until},
@@ -130,7 +130,7 @@ async fn check_in_turn(
     let address = place.address;
     // Use a separate task. Even if the client disconnects, its check then runs to the end and a
     // failure is counted.
-    let checked = tokio::spawn(async move {
+    let checked = tasks::spawn(async move {
         let person = identify(&console, hashing, &name, &text).await;
         failures.has_succeeded |= person.is_ok();
         person.inspect_err(|error| {

@@ -7,10 +7,10 @@ use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use havre_runtime::{
     network::cluster::{self, ClusterMembership},
     system::store::Store,
+    system::tasks,
 };
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use serde::{Serialize, de::DeserializeOwned};
-use tokio::task::spawn_blocking;
 use tracing::warn;
 
 use super::AccessError;
@@ -54,7 +54,7 @@ impl ClusterSeal {
 /// it.
 pub(crate) async fn load<T: DeserializeOwned>(state_dir: &Path, record: &'static str) -> Option<T> {
     let dir = state_dir.join("console");
-    let read = spawn_blocking(move || Store::open(dir)?.read(record)).await.ok()?;
+    let read = tasks::spawn_blocking(move || Store::open(dir)?.read(record)).await.ok()?;
     let bytes =
         read.inspect_err(|error| warn!(%error, "ignoring an unreadable record of the console"));
     serde_json::from_slice(&bytes.ok()??).ok()
@@ -66,5 +66,5 @@ pub(crate) async fn store(
     value: &impl Serialize,
 ) -> Result<(), AccessError> {
     let (dir, bytes) = (state_dir.join("console"), serde_json::to_vec(value).expect("plain data"));
-    Ok(spawn_blocking(move || Store::open(dir)?.write(record, &bytes)).await??)
+    Ok(tasks::spawn_blocking(move || Store::open(dir)?.write(record, &bytes)).await??)
 }

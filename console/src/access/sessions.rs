@@ -13,7 +13,7 @@ use std::{
 };
 
 use axum::http::HeaderMap;
-use havre_runtime::{events::time::now_ms, network::cluster::ClusterMembership};
+use havre_runtime::{events::time::now_ms, network::cluster::ClusterMembership, system::tasks};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tracing::warn;
@@ -273,7 +273,7 @@ pub(super) async fn start(console: &Arc<Console>) {
     let stored = ClusterSeal::new(&console.membership, PURPOSE).open(&sealed);
     *held(&console.state::<AccessState>().sessions.table) = stored.unwrap_or_default();
     let console = Arc::clone(console);
-    tokio::spawn(async move {
+    tasks::spawn(async move {
         loop {
             tokio::time::sleep(SAVE_PERIOD).await;
             if held(&console.state::<AccessState>().sessions.table).has_changed {
@@ -288,7 +288,7 @@ pub(super) async fn start(console: &Arc<Console>) {
 async fn save(console: &Arc<Console>) {
     const WAIT_LIMIT: Duration = Duration::from_secs(2);
     let console = Arc::clone(console);
-    let saved = tokio::spawn(async move {
+    let saved = tasks::spawn(async move {
         let state = &console.state::<AccessState>().sessions;
         held(&state.table).has_changed = true;
         let Ok(_turn) = tokio::time::timeout(WAIT_LIMIT, state.saving.lock()).await else { return };

@@ -19,6 +19,7 @@ use axum::{
 use havre_runtime::{
     api::routes::{Caller, RefusedRequest},
     events::time::now_ms,
+    system::tasks,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -182,7 +183,7 @@ async fn issue(
     new: NewApiToken,
 ) -> Result<IssuedApiToken, AccessError> {
     let console = Arc::clone(console);
-    let issued = tokio::spawn(async move {
+    let issued = tasks::spawn(async move {
         let turn = console.state::<AccessState>().changing.lock().await;
         let token = create(&console.shared, &caller, &new).await?;
         drop(turn);
@@ -200,7 +201,7 @@ async fn revoke(
     name: String,
 ) -> Result<AccessChanged, AccessError> {
     let console = Arc::clone(console);
-    let revoked = tokio::spawn(async move {
+    let revoked = tasks::spawn(async move {
         remove(&console.shared, &name).await?;
         console.note(&caller, &format!("console token revoke {}", accounts::normal(&name)), "done");
         Ok(changes::spread(&console).await)

@@ -8,9 +8,12 @@ use std::{sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use havre_core::event::EventLevel;
-use havre_runtime::events::{
-    log::{LogEntry, NODE_LOG},
-    time::now_ms,
+use havre_runtime::{
+    events::{
+        log::{LogEntry, NODE_LOG},
+        time::now_ms,
+    },
+    system::tasks,
 };
 use tokio::time::{Instant, sleep, timeout};
 use tracing::warn;
@@ -51,7 +54,7 @@ pub(super) async fn work(console: Arc<Console>, receiver: String) {
         let outcome = channel.send(&console, &alarm.message, ATTEMPT_TIMEOUT).await;
         record(&console, &mut alarm, outcome.as_ref().err().cloned());
         if let Ok(Some(refused)) = outcome {
-            tokio::spawn(retry_recipients(Arc::clone(&console), alarm.clone(), refused));
+            tasks::spawn(retry_recipients(Arc::clone(&console), alarm.clone(), refused));
         }
         match (alarm.delivery.stage, &alarm.delivery.about) {
             (DeliveryStage::Sent, Some(about)) => {

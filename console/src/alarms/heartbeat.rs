@@ -7,7 +7,10 @@
 use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc, time::Duration};
 
 use havre_core::event::EventLevel;
-use havre_runtime::events::log::{LogEntry, NODE_LOG};
+use havre_runtime::{
+    events::log::{LogEntry, NODE_LOG},
+    system::tasks,
+};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::{
@@ -78,7 +81,7 @@ pub(super) async fn keep(console: Arc<Console>) {
         for (name, _) in channel::all(&console).into_iter().filter(|(_, it)| !it.gets_alarms()) {
             tasks.entry(name).or_insert_with_key(|name| {
                 let version = channel::version(&console, name);
-                (version, tokio::spawn(beat(Arc::clone(&console), name.clone())))
+                (version, tasks::spawn(beat(Arc::clone(&console), name.clone())))
             });
         }
         settings.changed().await.expect("the console keeps its settings");

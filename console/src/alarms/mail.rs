@@ -1,5 +1,6 @@
 //! Sends alarms by e-mail. If encryption is configured, a mail is never sent in plain text instead.
 
+use havre_runtime::system::tasks;
 use lettre::{
     Address, Message,
     message::{
@@ -208,7 +209,7 @@ impl MailTarget {
                 trust.add_root_certificate(Certificate::from_der(own.to_vec()).map_err(failure)?);
         }
         // This blocks, because it reads the system's CAs from disk.
-        let built = tokio::task::spawn_blocking(|| trust.build_rustls()).await;
+        let built = tasks::spawn_blocking(|| trust.build_rustls()).await;
         built.map_err(AlarmFailure::encryption)?.map_err(failure)
     }
 

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use havre_runtime::events::time::now_ms;
+use havre_runtime::{events::time::now_ms, system::tasks};
 use tokio::{
     task::JoinHandle,
     time::{Instant, sleep},
@@ -45,7 +45,7 @@ pub(crate) async fn keep(console: Arc<Console>) {
     let mut modules: BTreeMap<String, Watched> = BTreeMap::new();
     let mut couriers: BTreeMap<String, JoinHandle<()>> = BTreeMap::new();
     let (mut dangers, mut backups) = (DangerFilter::default(), BackupFilter::default());
-    tokio::spawn(heartbeat::keep(Arc::clone(&console)));
+    tasks::spawn(heartbeat::keep(Arc::clone(&console)));
     let mut settings = console.shared.changes();
     loop {
         let (cluster_status, receivers) = (console.cluster_status(), channel::all(&console));
@@ -68,7 +68,7 @@ pub(crate) async fn keep(console: Arc<Console>) {
         backups.poll(&console, &cluster_status);
         couriers.retain(|_, courier| !courier.is_finished());
         for name in receivers.keys().filter(|name| courier::next(&console, name).is_some()) {
-            let start = || tokio::spawn(courier::work(Arc::clone(&console), name.clone()));
+            let start = || tasks::spawn(courier::work(Arc::clone(&console), name.clone()));
             couriers.entry(name.clone()).or_insert_with(start);
         }
         sleep(PERIOD).await;

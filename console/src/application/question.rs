@@ -12,7 +12,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use havre_core::{effect::ModuleCommand, status::State};
-use havre_runtime::node::daemon::STOP_TIMEOUT;
+use havre_runtime::{node::daemon::STOP_TIMEOUT, system::tasks};
 use maud::html;
 use serde::Deserialize;
 
@@ -128,7 +128,7 @@ pub(super) async fn answered(
     }
     // Use a separate task, so that closing the page cannot leave only some of the nodes stopped.
     let given = carry_out(visit.clone(), module.name.clone(), offer.kind, offer.accepting_nodes());
-    tokio::spawn(given).await.expect("the task is never aborted")
+    tasks::spawn(given).await.expect("the task is never aborted")
 }
 
 async fn carry_out(visit: Visit, name: String, kind: ActionKind, nodes: Vec<String>) -> FormResult {

@@ -9,7 +9,10 @@ use axum::{
     http::StatusCode,
     routing::{get, post},
 };
-use havre_runtime::api::routes::{Caller, RefusedRequest};
+use havre_runtime::{
+    api::routes::{Caller, RefusedRequest},
+    system::tasks,
+};
 
 use super::{
     BackupJobStatus, BackupPlan, BackupRepository, BackupRequest, BackupSummary, NewRepository,
@@ -123,7 +126,7 @@ async fn add(
     Json(new): Json<NewRepository>,
 ) -> Answer<BackupRepository> {
     // A separate task stores the password of a new repository even if the client disconnects.
-    let added = tokio::spawn(async move { repository::add(&console, &caller, new).await });
+    let added = tasks::spawn(async move { repository::add(&console, &caller, new).await });
     answer(added.await.expect("the task is never aborted"))
 }
 

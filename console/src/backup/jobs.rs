@@ -18,6 +18,7 @@ use havre_runtime::{
     api::{client::ClientError, routes::Caller},
     events::time::now_ms,
     packages::check_name,
+    system::tasks,
 };
 #[cfg(unix)]
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
@@ -284,7 +285,7 @@ pub(super) async fn begin_here(
             && job.repository.as_ref().is_some_and(is_planned),
     };
     let (sender, recorded) = tokio::sync::oneshot::channel();
-    tokio::spawn(supervise(Arc::clone(console), job, activity, sender));
+    tasks::spawn(supervise(Arc::clone(console), job, activity, sender));
     Ok(recorded.await?)
 }
 

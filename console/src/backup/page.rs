@@ -12,6 +12,7 @@ use axum::{
     response::{IntoResponse, Response},
     routing::{get, post},
 };
+use havre_runtime::system::tasks;
 use maud::{Markup, html};
 use serde::Deserialize;
 
@@ -344,7 +345,7 @@ async fn add(
     Form(new): Form<NewRepository>,
 ) -> FormResult {
     let (console, caller) = (Arc::clone(&visit.console), visit.caller());
-    let added = tokio::spawn(async move { repository::add(&console, &caller, new).await });
+    let added = tasks::spawn(async move { repository::add(&console, &caller, new).await });
     let added = added.await.expect("the task is never aborted").map_err(refusal)?;
     Ok(FormAnswer::Show(html! {
         (note(Tone::Ok, words::print_sheet(visit.language)))

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use futures_util::future::join_all;
-use havre_runtime::{api::routes::Caller, packages::check_name};
+use havre_runtime::{api::routes::Caller, packages::check_name, system::tasks};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -112,8 +112,7 @@ pub(super) async fn with_restic<T: Send + 'static>(
     work: impl FnOnce(&Restic<'_>) -> Result<T> + Send + 'static,
 ) -> Result<T> {
     let state_dir = console.state_dir().to_owned();
-    tokio::task::spawn_blocking(move || work(&Restic::new(&repository, &state_dir, STALL_LIMIT)))
-        .await?
+    tasks::spawn_blocking(move || work(&Restic::new(&repository, &state_dir, STALL_LIMIT))).await?
 }
 
 fn checked(new: NewRepository) -> Result<BackupRepository> {

@@ -16,6 +16,7 @@ use havre_core::{
 use havre_runtime::{
     api::{client::ClientError, routes::RefusedRequest},
     events::{log, time::ms_of_stamp},
+    system::tasks,
     volume::block::image_paths,
 };
 use schemars::JsonSchema;
@@ -114,7 +115,7 @@ async fn copy_facts(
         let text = format!("there is no module \"{name}\" with replicated files on this node");
         return Err(RefusedRequest::new(StatusCode::NOT_FOUND, text));
     };
-    let history = tokio::task::spawn_blocking(move || CopyHistory::read(&console, &name));
+    let history = tasks::spawn_blocking(move || CopyHistory::read(&console, &name));
     let history = history.await.unwrap_or_default();
     if installed.as_ref().is_some_and(|module| !image_paths(&module.config).is_empty()) {
         // Do not count files on virtual disks, because a disk that is not mounted would look like

@@ -11,7 +11,10 @@ use axum::{
     routing::post,
 };
 use havre_core::status::{Arbiter, WaitReason};
-use havre_runtime::api::routes::{Caller, RefusedRequest};
+use havre_runtime::{
+    api::routes::{Caller, RefusedRequest},
+    system::tasks,
+};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -52,7 +55,7 @@ async fn change(
     Json(wanted): Json<WitnessUse>,
 ) -> Result<Json<()>, RefusedRequest> {
     // A task of its own finishes the steps even if the client hangs up.
-    let work = tokio::spawn(async move {
+    let work = tasks::spawn(async move {
         let steps = match wanted {
             WitnessUse::Disable { force } => disabling(&console, &name, force).await?,
             WitnessUse::Enable => enabling(&console, &name)?,

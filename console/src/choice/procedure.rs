@@ -17,6 +17,7 @@ use havre_runtime::{
         routes::Caller,
     },
     packages::{ModuleFolders, archive::CONFIGURATION},
+    system::tasks,
 };
 use thiserror::Error;
 use tokio::time::sleep;
@@ -287,7 +288,7 @@ impl<'a> Steps<'a> {
     ) -> Result<(), ChoiceFailure> {
         let module = &self.chosen.module;
         let (folders, name) = (ModuleFolders::of(self.console.state_dir()), module.clone());
-        let packed = tokio::task::spawn_blocking(move || {
+        let packed = tasks::spawn_blocking(move || {
             let (id, mut package) = folders.pack_active(&name).ok()??;
             let file = package.files.get_mut(CONFIGURATION)?;
             let text = str::from_utf8(&file.bytes).ok()?;

@@ -12,6 +12,7 @@ use axum::{
 use havre_runtime::{
     api::routes::{Caller, RefusedRequest},
     network::transport::isolation,
+    system::tasks,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -58,7 +59,7 @@ async fn inject(
         return Ok(Json(FaultAnswer::Injected));
     }
     let kill = move || console.machine.kill_application(console.state_dir(), &module);
-    match tokio::task::spawn_blocking(kill).await.map_err(|error| refused(error.to_string()))? {
+    match tasks::spawn_blocking(kill).await.map_err(|error| refused(error.to_string()))? {
         Ok(()) => Ok(Json(FaultAnswer::Injected)),
         Err(error) if error.kind() == ErrorKind::Unsupported => Ok(Json(FaultAnswer::Unsupported)),
         Err(error) => Err(refused(format!("cannot kill the application: {error}"))),

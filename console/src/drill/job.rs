@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow, bail};
-use havre_runtime::{api::routes::Caller, events::time::now_ms};
+use havre_runtime::{api::routes::Caller, events::time::now_ms, system::tasks};
 use tokio::sync::oneshot;
 
 use super::{
@@ -89,7 +89,7 @@ pub(super) async fn begin(
     options: DrillOptions,
 ) -> Result<()> {
     let (sender, begun) = oneshot::channel();
-    tokio::spawn(async move {
+    tasks::spawn(async move {
         // The claim keeps other drills and changes of the settings away.
         let mut claims = HeldClaims::new(&console, &caller, &name);
         let prepared = prepare(&console, &caller, l, &name, &mut claims).await;

@@ -13,6 +13,7 @@ use havre_core::{
 };
 use havre_runtime::{
     events::time::now_ms,
+    system::tasks,
     volume::traffic::{self, TrafficTotals},
 };
 use serde::Deserialize;
@@ -74,7 +75,7 @@ pub(super) async fn keep(console: Arc<Console>) {
     let saver = files::start(console.state_dir(), Arc::clone(state))
         .inspect_err(|error| warn!(%error, "cannot start the thread that saves the graphs"));
     let (space_sender, space) = watch::channel((Instant::now(), DataSpace::default()));
-    tokio::spawn(follow_space(Arc::clone(&console), space_sender));
+    tasks::spawn(follow_space(Arc::clone(&console), space_sender));
     let mut updates = console.status_updates.subscribe();
     let mut open: BTreeMap<String, OpenSample> = BTreeMap::new();
     let (mut from, mut from_ms) = (Instant::now(), now_ms());

@@ -27,6 +27,7 @@ use havre_runtime::{
         time::{ms_of_stamp, now_ms},
     },
     packages::check_name,
+    system::tasks,
 };
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -139,7 +140,7 @@ async fn stored(
         true => log::select_events(console.state_dir(), &name, &wanted),
         false => log::select_where(console.state_dir(), &name, &wanted, &|one| filter.takes(one)),
     };
-    match tokio::task::spawn_blocking(read).await.unwrap_or_else(|error| Err(error.into())) {
+    match tasks::spawn_blocking(read).await.unwrap_or_else(|error| Err(error.into())) {
         Ok(entries) => Ok(Json(LogReply { entries })),
         Err(error) => {
             Err(RefusedRequest::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))
@@ -255,7 +256,7 @@ impl LogCache {
                 true
             });
             if is_due {
-                tokio::spawn(ask(console.client(node), part.clone(), slot.clone()));
+                tasks::spawn(ask(console.client(node), part.clone(), slot.clone()));
             }
             let limit = slot.borrow().asked.map_or(begun, |(at, _)| at) + wait_limit;
             let mut updates = slot.subscribe();

@@ -12,7 +12,7 @@ use std::{
 };
 
 use axum::{Json, extract::State, routing::get};
-use havre_runtime::volume::block::image_paths;
+use havre_runtime::{system::tasks, volume::block::image_paths};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::{process::Command, time::timeout};
@@ -73,7 +73,7 @@ pub(super) fn known(console: &Arc<Console>) -> BTreeMap<String, KnownFacts> {
             (known.facts, known.fetched) = (None, None);
         } else if !known.is_fetching && known.fetched.is_none_or(|at| at.elapsed() > AGE_MAX) {
             known.is_fetching = true;
-            tokio::spawn(fetch(Arc::clone(console), node.name.clone()));
+            tasks::spawn(fetch(Arc::clone(console), node.name.clone()));
         }
     }
     all.clone()
@@ -129,7 +129,7 @@ async fn room(console: &Console, directory: &Path) -> Option<DiskRoom> {
         let total_bytes = machine.capacity(&directory).ok()?;
         Some(DiskRoom { free_bytes: machine.room(&directory).ok()?, total_bytes })
     };
-    tokio::task::spawn_blocking(measure).await.ok()?
+    tasks::spawn_blocking(measure).await.ok()?
 }
 
 /// Runs `df` instead of making the system call in the daemon. The daemon itself serves the

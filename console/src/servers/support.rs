@@ -20,6 +20,7 @@ use havre_runtime::{
         snapshot::{self, SnapshotOptions},
     },
     events::time::{date_of, now_ms},
+    system::tasks,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -130,7 +131,7 @@ async fn packed(
     name: &str,
     pack: impl FnOnce() -> io::Result<Vec<u8>> + Send + 'static,
 ) -> Result<Response, RefusedRequest> {
-    match tokio::task::spawn_blocking(pack).await.unwrap_or_else(|error| Err(error.into())) {
+    match tasks::spawn_blocking(pack).await.unwrap_or_else(|error| Err(error.into())) {
         Ok(bytes) => Ok(archive(name, bytes)),
         Err(error) => {
             Err(RefusedRequest::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))

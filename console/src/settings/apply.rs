@@ -10,6 +10,7 @@ use havre_runtime::{
         routes::Caller,
     },
     events::time::now_ms,
+    system::tasks,
 };
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -49,7 +50,7 @@ pub(super) async fn run(
     draft: SettingsDraft,
     consent: ChangeConsent,
 ) -> Result<AppliedSettings, SettingsRefusal> {
-    tokio::spawn(async move {
+    tasks::spawn(async move {
         let verb = if matches!(draft.edit, DraftEdit::Restore(_)) { "restore" } else { "config" };
         let plan = ChangePlan::of(&console, &module, draft).await?;
         let nodes = plan.nodes(&console, consent);
@@ -118,7 +119,7 @@ impl Change<'_> {
         }
         let package = self.plan.package.clone();
         let pack = move || package.to_zip().map(|bytes| (bytes, SettingsVersion::of(&package)));
-        let (bytes, version) = tokio::task::spawn_blocking(pack).await??;
+        let (bytes, version) = tasks::spawn_blocking(pack).await??;
         let mut stopped = self.plan.to_stop(self.console, self.consent);
         stopped.retain(|_| self.consent.stop);
         let nodes = self.nodes.iter().map(|node| (node.clone(), self.console.client(node)));

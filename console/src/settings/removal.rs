@@ -13,9 +13,12 @@ use axum::{
     routing::{get, post},
 };
 use havre_core::effect::ModuleCommand;
-use havre_runtime::api::{
-    client::{ClientError, escaped},
-    routes::{Caller, RefusedRequest},
+use havre_runtime::{
+    api::{
+        client::{ClientError, escaped},
+        routes::{Caller, RefusedRequest},
+    },
+    system::tasks,
 };
 use maud::{Markup, html};
 use schemars::JsonSchema;
@@ -200,7 +203,7 @@ async fn run(
     caller: Caller,
     name: String,
 ) -> Result<RemovedApplication, RemovalFailure> {
-    let work = tokio::spawn(async move {
+    let work = tasks::spawn(async move {
         let cluster_status = console.cluster_status();
         let unknown = || RemovalFailure::Settings(SettingsRefusal::Unknown(name.clone()));
         let module = cluster_status.module(&name).ok_or_else(unknown)?;

@@ -6,7 +6,10 @@ use havre_core::{
     config::{cluster::ClusterConfig, text::TEXT_BYTES_MAX},
     ids::ModuleId,
 };
-use havre_runtime::packages::{ModuleFolders, archive::Package};
+use havre_runtime::{
+    packages::{ModuleFolders, archive::Package},
+    system::tasks,
+};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -95,5 +98,5 @@ where
 {
     let (folders, module) = (ModuleFolders::of(console.state_dir()), module.to_owned());
     let cluster = console.membership.config().clone();
-    tokio::task::spawn_blocking(move || work(&folders, &module, &cluster)).await?
+    tasks::spawn_blocking(move || work(&folders, &module, &cluster)).await?
 }

@@ -8,7 +8,7 @@ use axum::{
     Form,
     extract::{Path, Query},
 };
-use havre_runtime::api::client::escaped;
+use havre_runtime::{api::client::escaped, system::tasks};
 use maud::{Markup, html};
 use serde::Deserialize;
 use serde_json::json;
@@ -57,7 +57,7 @@ impl ChangePlan {
         runs_confcheck: bool,
     ) -> Result<PreflightFindings, SettingsRefusal> {
         let (cluster_status, package) = (console.cluster_status(), self.package.clone());
-        let zip = tokio::task::spawn_blocking(move || package.to_zip()).await??;
+        let zip = tasks::spawn_blocking(move || package.to_zip()).await??;
         let responds =
             |node: &&String| cluster_status.node(node).is_some_and(|it| it.current().is_some());
         let clients =

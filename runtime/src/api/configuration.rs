@@ -38,6 +38,7 @@ use crate::{
         archive::{PACKAGE_BYTES_MAX, Package},
         setup::{self, SETUP_LIMIT, SetupReport, SetupScript},
     },
+    system::tasks,
 };
 
 /// The longest time that the scripts of one request can take. `apply` runs two scripts.
@@ -77,7 +78,7 @@ where
     W: FnOnce(&ModuleFolders, &ClusterMembership) -> Result<T, ModuleError> + Send + 'static,
 {
     let conflict = |text: String| RefusedRequest::new(StatusCode::CONFLICT, text);
-    let done = tokio::task::spawn_blocking(move || {
+    let done = tasks::spawn_blocking(move || {
         let membership = ClusterMembership::load(&state_dir).map_err(|error| error.to_string())?;
         work(&ModuleFolders::of(&state_dir), &membership).map_err(|error| error.to_string())
     });
@@ -176,7 +177,7 @@ async fn run_scripts(
     scripts: &'static [SetupScript],
 ) -> Result<SetupReport, RefusedRequest> {
     let (state_dir, own) = (api.state_dir.clone(), module.clone());
-    let run = tokio::task::spawn_blocking(move || setup::run(&state_dir, &own, scripts));
+    let run = tasks::spawn_blocking(move || setup::run(&state_dir, &own, scripts));
     let report = run.await;
     let report = report.map_err(|error| {
         RefusedRequest::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string())

@@ -72,6 +72,7 @@ use crate::{
     },
     node::agent::{AgentGone, Inbox},
     packages::ModuleError,
+    system::tasks,
     system::{
         filter::{FilterReader, FilterStatus},
         store::StoreError,
@@ -282,7 +283,7 @@ async fn filters(api: &Api, node: &NodeStatus) -> BTreeMap<String, Vec<FilterSta
         }
         all
     };
-    tokio::task::spawn_blocking(read).await.unwrap_or_default()
+    tasks::spawn_blocking(read).await.unwrap_or_default()
 }
 
 async fn module_named(api: &Api, name: &str) -> Result<ModuleId, RefusedRequest> {
@@ -483,7 +484,7 @@ async fn read_log(
     let LogQuery { all, after, before, .. } = *query;
     let wanted = LogSelection { count, all, after, before, search: query.search.clone() };
     let (state_dir, name) = (api.state_dir.clone(), name.to_owned());
-    let entries = tokio::task::spawn_blocking(move || read(&state_dir, &name, &wanted))
+    let entries = tasks::spawn_blocking(move || read(&state_dir, &name, &wanted))
         .await
         .unwrap_or_else(|error| Err(error.into()))
         .map_err(|error| {

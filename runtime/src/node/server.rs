@@ -26,7 +26,6 @@ use havre_core::{
     status::{StorageTarget, VirtualIp},
     time::Instant,
 };
-use tokio::task::spawn_blocking;
 
 pub use self::system::ServerSystem;
 use crate::{
@@ -34,6 +33,7 @@ use crate::{
     events::report::Reporter,
     node::{daemon::DaemonContext, os::Os},
     packages::InstalledModule,
+    system::tasks,
     system::{
         filter::FilterReader,
         probe::{Probes, SystemProbes},
@@ -184,7 +184,7 @@ impl<S: ServerSystem, V: DataPath> ServerOs<S, V> {
 /// Runs `work` on a blocking thread and returns its result. If `work` panics, the panic is resumed
 /// in the caller.
 pub async fn on_a_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    match spawn_blocking(work).await {
+    match tasks::spawn_blocking(work).await {
         Ok(value) => value,
         Err(error) => match error.try_into_panic() {
             Ok(panic) => std::panic::resume_unwind(panic),
@@ -245,7 +245,7 @@ impl<S: ServerSystem, V: DataPath> Os for ServerOs<S, V> {
         let is_primary = self.watchdog.borrow().deadlines().contains_key(&module)
             && self.resources(module).is_some_and(|resources| resources.mode != ServiceMode::Farm);
         let starter = Arc::clone(&scripts);
-        let services = is_primary.then(|| spawn_blocking(move || starter.kill_services()));
+        let services = is_primary.then(|| tasks::spawn_blocking(move || starter.kill_services()));
         let killed = on_a_thread(move || scripts.kill()).await;
         if let Some(services) = services {
             let _ = services.await;

@@ -19,7 +19,10 @@ use havre_core::{
     effect::ModuleCommand,
     status::{ModuleStatus, State as ModuleState},
 };
-use havre_runtime::api::routes::{Caller, RefusedRequest};
+use havre_runtime::{
+    api::routes::{Caller, RefusedRequest},
+    system::tasks,
+};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
@@ -170,7 +173,7 @@ impl EvacuationStatus {
 /// Begins an evacuation, and returns as soon as it is under way or has been refused.
 pub(super) async fn begin(console: Arc<Console>, caller: Caller, node: String) -> Result<()> {
     let (sender, begun) = oneshot::channel();
-    tokio::spawn(async move {
+    tasks::spawn(async move {
         let (mut sender, mut claims) = (Some(sender), HeldClaims::new(&console, &caller, CLAIM));
         let done = claim_and_run(&console, &caller, &node, &mut claims, &mut sender).await;
         claims.release().await;
@@ -241,7 +244,7 @@ async fn claim_and_run<'a>(
 /// Starts the modules that the evacuation has stopped. They rejoin as secondaries.
 pub(super) async fn end(console: Arc<Console>, caller: Caller, node: String) -> Result<()> {
     // Use a separate task, so that closing the page cannot leave only some modules started.
-    let work = tokio::spawn(async move {
+    let work = tasks::spawn(async move {
         let cluster_status = console.cluster_status();
         let status = EvacuationStatus::of(&console, &cluster_status, &node);
         ensure!(!status.running, "{node} is still being evacuated: wait until that has ended");

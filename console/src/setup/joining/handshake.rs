@@ -7,6 +7,7 @@
 
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
+use havre_runtime::system::tasks;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::{
     Request, StatusCode,
@@ -68,7 +69,7 @@ pub(super) async fn visit(
         let key = exported_key(stream.get_ref().1)?;
         let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
         // The connection task ends when `sender` is dropped.
-        tokio::spawn(connection);
+        tasks::spawn(connection);
         let request =
             |step| InvitationRequest { proof: code.proof(CodeProver::Founder(key)), step };
         let (host, proof) = ask(&mut sender, request(None)).await?;

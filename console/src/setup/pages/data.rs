@@ -2,6 +2,7 @@
 //! application.
 
 use axum::{Form, extract::Query};
+use havre_runtime::system::tasks;
 use maud::{Markup, html};
 use tokio::sync::Mutex;
 
@@ -103,7 +104,7 @@ pub(super) async fn protect(
     let (is_confirmed, sizes) = (field("confirmed").is_some(), disks::typed_sizes(&fields));
     let choice = KeptData { keep, is_confirmed, sizes };
     // Use a separate task, so that closing the browser cannot leave the work half done.
-    let work = tokio::spawn(async move {
+    let work = tasks::spawn(async move {
         let (_alone, site) = (PROTECTING.lock().await, SetupSite::of(&visit));
         let checked = draft.checked(&site).await?;
         let module = &checked.module;
@@ -115,7 +116,7 @@ pub(super) async fn protect(
         visit.console.note(&visit.caller(), &format!("setup -m {}", module.name), outcome);
         if done.is_ok() {
             let name = module.name.clone();
-            tokio::task::spawn_blocking(move || crate::setup::drafts::discard(&site, &name));
+            drop(tasks::spawn_blocking(move || crate::setup::drafts::discard(&site, &name)));
         }
         done.map(|()| match checked.disks().folders[..] {
             [] => format!("/setup/protected/{}", module.name),

@@ -20,7 +20,10 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::{Api, Caller, RefusedRequest, module_named, note_command};
-use crate::volume::quarantine::{QuarantineConsent, QuarantineRecords, QuarantineReport};
+use crate::{
+    system::tasks,
+    volume::quarantine::{QuarantineConsent, QuarantineRecords, QuarantineReport},
+};
 
 pub(super) fn routes() -> Router<Arc<Api>> {
     Router::new()
@@ -43,7 +46,7 @@ async fn with_records<T: Send + 'static>(
     work: impl FnOnce(QuarantineRecords) -> io::Result<T> + Send + 'static,
 ) -> Result<T, RefusedRequest> {
     let records = QuarantineRecords::of_module(&api.state_dir, &module.name);
-    tokio::task::spawn_blocking(move || work(records))
+    tasks::spawn_blocking(move || work(records))
         .await
         .unwrap_or_else(|error| Err(error.into()))
         .map_err(|error| RefusedRequest::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))

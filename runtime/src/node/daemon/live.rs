@@ -23,6 +23,7 @@ use crate::{
     node::{agent::Inbox, os::Os, server::on_a_thread},
     packages::{InstalledModule, ModuleFolders},
     system::store::ModuleRecords,
+    system::tasks,
     volume::link::PeerLinks,
 };
 
@@ -81,7 +82,7 @@ impl<O: Os> RunningModules<O> {
     pub(super) async fn change(&mut self) -> Result<(), ReloadError> {
         let (state_dir, membership) = (self.state_dir.clone(), self.membership.clone());
         let read = move || ModuleFolders::of(&state_dir).active(membership.config());
-        let mut wanted = tokio::task::spawn_blocking(read).await??;
+        let mut wanted = tasks::spawn_blocking(read).await??;
         let steps = steps(&self.modules, &wanted);
         let status = self.inbox.status().await?;
         let must_be_stopped = |step: &ModuleStep| match step {
@@ -166,7 +167,7 @@ impl<O: Os> RunningModules<O> {
         let id = module.id;
         let state_dir = self.state_dir.clone();
         let read = move || ModuleRecords::open(&state_dir).and_then(|records| records.load());
-        let (saved, warnings) = tokio::task::spawn_blocking(read).await??;
+        let (saved, warnings) = tasks::spawn_blocking(read).await??;
         warnings.iter().for_each(|text| warn!("{text}"));
         if let Some(reporter) = self.reporter.upgrade() {
             reporter.name(id, &module.name);

@@ -28,6 +28,7 @@ use crate::{
         transport::{names::HostNames, udp::literal},
     },
     system::store::{Store, StoreError, create_private_dir, hand_over, write_private},
+    system::tasks,
 };
 
 const TRIAL_PERIOD: Duration = Duration::from_secs(60);
@@ -72,7 +73,7 @@ impl<C: Fn() -> Instant + 'static> DiskWitness<C> {
 
     async fn write(&self, name: String, content: Vec<u8>) -> bool {
         let store = self.store.clone();
-        let mut writing = tokio::task::spawn_blocking(move || store.write(&name, &content));
+        let mut writing = tasks::spawn_blocking(move || store.write(&name, &content));
         let written = match tokio::time::timeout(WRITE_LIMIT, &mut writing).await {
             Ok(written) => written,
             Err(_) => {

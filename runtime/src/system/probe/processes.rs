@@ -10,11 +10,12 @@ use std::{
 
 use havre_core::probe::Finding;
 use tokio::{
-    task::{JoinSet, spawn_blocking},
+    task::JoinSet,
     time::{Instant, sleep, sleep_until},
 };
 
 use super::ProbeError;
+use crate::system::tasks;
 
 /// The maximum number of processes that are watched for their exit. Further processes are only
 /// counted.
@@ -93,7 +94,7 @@ pub async fn watch<S: ProcessSearch>(search: S, report: impl Fn(Finding)) {
     loop {
         let begun = Instant::now();
         let again = search.clone();
-        let found = match spawn_blocking(move || again.find()).await {
+        let found = match tasks::spawn_blocking(move || again.find()).await {
             Ok(Ok(found)) => found,
             Ok(Err(error)) => return report(Finding::Unable(error.to_string())),
             Err(_) => return,
