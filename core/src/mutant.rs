@@ -265,6 +265,8 @@ mutants! {
     ResyncUndoesConsent,
     /// A primary does not become the last man standing before its dead witness is replaced.
     LayoutPartsLate,
+    /// A node waits for a peer whose broken disk keeps it from storing the layout.
+    LayoutAwaitsBrokenNode,
     /// A working witness is given up before its successor has replied.
     LayoutTrustsSilentWitness,
     /// A mirror parts for a change of witness, although the witness could be retired.

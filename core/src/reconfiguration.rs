@@ -115,7 +115,7 @@ impl LayoutRecord {
         if old.0.arrival_of(NodeId::WITNESS) == new.0.arrival_of(NodeId::WITNESS) {
             WitnessChange::None
         } else if self.is_settled && new.id().revision == old.id().revision + 1 {
-            WitnessChange::Alone
+            if new.0.witness.is_some() { WitnessChange::Alone } else { WitnessChange::Removal }
         } else {
             WitnessChange::Combined
         }

@@ -188,6 +188,7 @@ fn random_plans_find_the_planted_bugs_that_only_leave_the_application_down() {
         Mutant::NeverRetries,
         Mutant::RoleNotLent,
         Mutant::LayoutPartsLate,
+        Mutant::LayoutAwaitsBrokenNode,
         Mutant::LayoutTrustsSilentWitness,
         Mutant::LayoutRetiresNoWitness,
         Mutant::IdlePrimaryOutdates,

@@ -60,6 +60,7 @@ fn random_changes_expose_a_layout_that_is_applied_in_sync() {
 fn scenarios_expose_the_other_planted_bugs_in_membership_changes() {
     let files = [
         (Mutant::LayoutHoldsNothing, "partition-between-two-witnesses"),
+        (Mutant::LayoutAwaitsBrokenNode, "state-disk-fails-during-a-change"),
         (Mutant::LayoutKeepsOldData, "failover-after-the-vote"),
         (Mutant::LayoutTrustsSilentWitness, "new-witness-is-unreachable"),
         (Mutant::LayoutPartsLate, "secondary-dies-while-witness-moves"),
@@ -115,4 +116,28 @@ fn a_change_of_witness_or_address_survives_the_death_of_either_node_at_any_momen
     let is_unnoticed = (0..600).step_by(45).all(|ms| survives("set-witness", "", "a", ms));
     mutant::select(None);
     assert!(!is_unnoticed);
+}
+
+#[test]
+fn the_secondary_takes_over_from_a_primary_that_cannot_store_the_layout() {
+    for (step, fault) in ["set-witness", "remove-witness", "set-address b"]
+        .into_iter()
+        .flat_map(|step| [(step, "fails"), (step, "hangs")])
+    {
+        let text = format!(
+            r#"format = 1
+            name = "a state disk breaks during a change"
+            timeline = [
+              {{ at = "5s", members = "a", do = "{step}" }},
+              {{ when = "layout", delay = "110ms", disk = "a", fault = "state {fault}" }},
+              {{ expect = "b runs, primary serves", within = "60s" }},
+            ]
+            nodes = {{ new_machines = 1 }}"#
+        );
+        let plan = Scenario::parse("disk.toml", &text).expect("it is valid").plan;
+        for seed in 1..=3 {
+            let report = fuzz::perform(Engine::Direct, &plan, seed, OPTIONS);
+            assert_eq!(report.violations, [], "{step}, {fault}, seed {seed}");
+        }
+    }
 }

@@ -31,8 +31,16 @@ pub enum WitnessChange {
     None,
     /// Nothing else changes, so a mirror may retire its witness instead of parting.
     Alone,
+    /// Like `Alone`, but no witness follows.
+    Removal,
     /// The change overlaps with another one.
     Combined,
+}
+
+impl WitnessChange {
+    pub const fn is_alone(self) -> bool {
+        matches!(self, Self::Alone | Self::Removal)
+    }
 }
 
 /// A module as configured on this node.

@@ -93,7 +93,7 @@ impl AffectedModule<'_> {
         let is_idle = |state| matches!(state, Some((State::Wait | State::Stop, Phase::NotReady)));
         let are_both_idle = is_idle(Some((status.state, status.phase)))
             && status.peers.first().is_some_and(|peer| is_idle(peer.state));
-        let is_held = !self.is_replicated() && change != WitnessChange::Alone;
+        let is_held = !self.is_replicated() && !change.is_alone();
         is_held || !status.up_to_date || are_both_idle || is_peer_parted
     }
 }
@@ -190,7 +190,7 @@ impl Reconfiguration {
                 || !self.reachable(self.record.newest()).contains(&peer)
         });
         // A peer that has retired the witness also reports that it has parted.
-        let may_have_retired = change == WitnessChange::Alone
+        let may_have_retired = change.is_alone()
             && status.peers.iter().all(|it| it.state.is_none_or(|(state, _)| state == State::Prim));
         let is_in_the_way = self.must_switch()
             || is_urgent && (status.state, status.phase) == (State::Wait, Phase::NotReady);

@@ -167,6 +167,13 @@ pub struct MirrorSummary {
     pub retired_under: Option<u64>,
 }
 
+impl MirrorSummary {
+    /// Returns whether the sender has no role and would take none, as with a broken disk.
+    pub const fn is_out_of_service(&self) -> bool {
+        !(self.started || self.failover || self.serving)
+    }
+}
+
 /// The facts with which two nodes compare where the application could serve.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServingFitness {

@@ -11,10 +11,11 @@ use havre_core::config::module::BarrierAcknowledgement;
 use super::{DrawSequence, KINDS, MirrorPlanFault, fault, finish, last_at, swarm_of, whole};
 use crate::{
     chance::{Chance, DrawPurpose},
+    disk::{DiskArea, DiskFaults},
     expect::{Condition, Property},
     net::{HostId, NEW_MACHINES_MAX},
     plan::{
-        ClusterSetup, MembersStep, PlanAction, PlanStep, Policy, PreferredHost, RunPlan,
+        ClusterSetup, DiskStep, MembersStep, PlanAction, PlanStep, Policy, PreferredHost, RunPlan,
         Selector::{self, CurrentWitness, Nodes, Primary, Secondary, Spare},
         Trigger, When,
     },
@@ -80,7 +81,7 @@ pub(super) fn plan(seed: u64) -> RunPlan {
     with_ending(format!("members {seed}"), setup, steps, at, is_impatient)
 }
 
-/// Returns a plan with one change and no other fault. The oracle for unattended sites then lets
+/// Returns a plan with one change and at most one fault. The oracle for unattended sites then lets
 /// members die at the steps of that change.
 pub(super) fn lone_change(name: String, setup: ClusterSetup, draw: &mut DrawSequence) -> RunPlan {
     use MembersStep::{AddNode, Destroy, MoveWitness, Place, ReplaceNode, SetAddress, SetWitness};
@@ -107,6 +108,13 @@ pub(super) fn lone_change(name: String, setup: ClusterSetup, draw: &mut DrawSequ
         let newcomer = setup.mirror_nodes().nth(2).expect("the setup has new machines");
         let (from, to) = (Selector::Host(newcomer), draw.pick(&[Primary, Secondary, Nodes]));
         steps.push(timed(FIRST_CHANGE_US, PlanAction::Cut { from, to, both: true, net: None }));
+    } else if matches!(changes[..], [(_, SetWitness | SetAddress(_))]) && draw.one_in(2) {
+        // A node stays alive, but cannot store the layout.
+        let state = DiskFaults { area: DiskArea::State, ..DiskFaults::default() };
+        let fault = draw.pick(&[state.failing(), DiskFaults { hangs: true, ..state }]);
+        let (who, fault) = (draw.pick(&[Primary, Secondary]), DiskStep::Faults(fault));
+        let failure = PlanAction::Disk { who, fault, span: None };
+        steps.push(timed(at + draw.between(0, 500_000), failure));
     }
     for (who, step) in changes {
         steps.push(timed(at, PlanAction::Members { who, step, also_removed: None }));

@@ -15,7 +15,7 @@ use crate::{
         runner::ModuleKind,
     },
     mutant::{self, Mutant},
-    quorum::{self, policy::PolicyKind},
+    quorum,
     status::{StateReason, StorageTarget, WaitReason},
     storage::StorageHealth,
     time::Instant,
@@ -83,7 +83,7 @@ impl Mirror {
         // Without a witness, a node that cannot write its record consents anyway. Otherwise a
         // broken state disk would block the peer for longer than a dead node does. A dead node's
         // record does not show either that the peer has continued, so the risk is the same.
-        let cannot_record = self.settings.policy != PolicyKind::Lease
+        let cannot_record = self.has_no_witness()
             && self.storage.health_of(StorageTarget::StateDisk) != StorageHealth::Healthy;
         if mutant::active(Mutant::ConsentBeforeDurable) || is_recorded || cannot_record {
             out.push(MirrorAction::ClaimAnswer { nonce, verdict });
@@ -130,7 +130,10 @@ impl Mirror {
         let local = &self.lineage();
         let is_behind = self.settings.procedure_options.replicated
             && compare(local, &summary.lineage) == Relation::RemoteNewer;
-        if summary.signature != self.settings.signature && !is_behind {
+        let has_no_say = is_behind
+            || self.heartbeat_summary(false).is_out_of_service()
+                && !mutant::active(Mutant::LayoutAwaitsBrokenNode);
+        if summary.signature != self.settings.signature && !has_no_say {
             return ClaimDecision::RefusedConfiguration;
         }
         let behind =

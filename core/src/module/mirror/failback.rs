@@ -95,8 +95,11 @@ impl Mirror {
     /// Returns whether the peer is started and healthy, and has the same configuration as this
     /// node.
     pub(super) fn peer_is_available(&self) -> bool {
-        self.summary()
-            .is_some_and(|summary| summary.started && summary.signature == self.settings.signature)
+        self.summary().is_some_and(|summary| {
+            // A secondary with another signature has merely applied a layout earlier or later.
+            summary.started
+                && (summary.signature == self.settings.signature || summary.state == State::Second)
+        })
     }
 
     fn can_fail_back(&self) -> bool {

@@ -65,7 +65,7 @@ impl Mirror {
 
     pub(super) fn is_held(&self) -> bool {
         // The peer uses another witness only after this node has parted or the witness has retired.
-        let has_one_witness = self.restraint.witness_change == WitnessChange::Alone
+        let has_one_witness = self.restraint.witness_change.is_alone()
             && (!self.restraint.may_witness_differ || self.switches_in_sync());
         self.restraint.is_held
             && !has_one_witness

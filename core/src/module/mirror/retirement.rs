@@ -49,7 +49,13 @@ impl WitnessRetirement {
 impl Mirror {
     pub fn switches_in_sync(&self) -> bool {
         matches!(self.retirement, WitnessRetirement::Done(_))
-            && self.restraint.witness_change == WitnessChange::Alone
+            && self.restraint.witness_change.is_alone()
+    }
+
+    /// Returns whether the mirror uses no witness, or has retired its last one.
+    pub(super) fn has_no_witness(&self) -> bool {
+        self.settings.policy != PolicyKind::Lease
+            || self.switches_in_sync() && self.restraint.witness_change == WitnessChange::Removal
     }
 
     pub(super) fn is_retiring_witness(&self) -> bool {
@@ -68,7 +74,7 @@ impl Mirror {
         let peer = self.peer.summary.as_ref().filter(|it| it.fitness.is_some());
         is_equal
             && self.restraint.is_parted
-            && self.restraint.witness_change == WitnessChange::Alone
+            && self.restraint.witness_change.is_alone()
             && peer.is_some_and(|it| it.signature == self.settings.signature)
             && !mutant::active(Mutant::LayoutRetiresNoWitness)
     }

@@ -39,6 +39,14 @@ impl Mirror {
         self.runner.held.clone().filter(|it| may_offer && matches!(it, WaitReason::Rule { .. }))
     }
 
+    /// The settings of a peer that is out of service do not matter, because this node would also
+    /// run without that peer. A broken disk may be what keeps it from storing a new layout.
+    fn compared_signature(&self) -> u64 {
+        let may_ignore = self.settings.failover && !mutant::active(Mutant::LayoutAwaitsBrokenNode);
+        let ignored = self.summary().filter(|it| may_ignore && it.is_out_of_service());
+        ignored.map_or(self.settings.signature, |it| it.signature)
+    }
+
     /// Returns the decision of a node that no failover rule holds back.
     fn free_decision(&self, now: Instant) -> Decision {
         let record = self.runner.record_writer.durable();
@@ -48,7 +56,7 @@ impl Mirror {
             peer: self.settings.peer,
             replicated: self.settings.procedure_options.replicated,
             policy: self.settings.policy,
-            signature: self.settings.signature,
+            signature: self.compared_signature(),
             lineage: &lineage,
             recorded: &record.lineage,
             was_primary: record.was_primary,
