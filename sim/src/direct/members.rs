@@ -154,12 +154,12 @@ impl MachineRoster {
     }
 
     /// Returns the witness under the newest layout, if it has joined. A witness that has left the
-    /// address which `host` uses does not count, because a clone of it may still be there.
+    /// last address that `host` knows does not count.
     pub(super) fn witness_for(&self, host: HostId) -> Option<HostId> {
         if self.is_fixed() {
             return Some(HostId::W);
         }
-        let used = address_of(&self.machines.get(&host)?.running, 0, NodeId::WITNESS)?;
+        let used = address_of(&self.machines.get(&host)?.record.newest().0, 0, NodeId::WITNESS)?;
         let is_there = |it: &HostId| self.machines[it].only_address.iter().all(|it| it == used);
         self.host_in(self.newest(), NodeId::WITNESS).filter(is_there)
     }
