@@ -317,3 +317,15 @@ fn an_application_that_no_client_reaches_is_not_called_running() {
     pair.run_ms(7_000);
     assert_verdict!(verdict(&pair, &[A, B]), Unknown, Cause::Trouble { .. });
 }
+
+#[test]
+fn commits_do_not_count_as_held_while_a_detached_secondary_confirms_them() {
+    let mut pair = TestCluster::pair(mirror(Policy::Lease));
+    pair.play("load = 'off'\npower_cut = 'w'\nafter = '2s', disk = 'b', fault = 'state hangs'");
+    pair.play("expect = 'a ALONE Ready', within = '10s'");
+    pair.run_ms(6_000);
+    assert_verdict!(verdict(&pair, &[A, B]), Unprotected, Cause::Impeded { .. });
+    pair.play("cut = 'a | b'");
+    pair.run_ms(6_000);
+    assert_verdict!(verdict(&pair, &[A, B]), NotRunning, _);
+}

@@ -124,6 +124,8 @@ pub struct SourceActivity {
     /// Whether the requests are waiting for the target to receive data, rather than for the
     /// target's disk.
     pub unreceived: bool,
+    /// Whether the target is connected and receives every change.
+    pub is_streaming: bool,
     /// How long changes have kept failing, without a successful write between them.
     pub failing: Duration,
 }

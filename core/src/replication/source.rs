@@ -332,6 +332,7 @@ impl ReplicationSource {
             position: self.window.last(),
             waited,
             unreceived,
+            is_streaming: matches!(self.mode, SourceState::InSync),
             failing,
         })
     }

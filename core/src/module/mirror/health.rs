@@ -349,9 +349,7 @@ impl Mirror {
         if self.mode == MirrorMode::Stopped {
             return None;
         }
-        let is_held = self.awaits_generation()
-            && self.settings.procedure_options.replicated
-            && now.since(self.peer_lost_at) >= self.settings.storage.stall;
+        let is_held = self.holds_commits_for_generation(now);
         if is_held
             && self.settings.policy == PolicyKind::Lease
             && self.is_healthy()
@@ -381,13 +379,22 @@ impl Mirror {
         self.replication_impediment(now).or(differing)
     }
 
+    fn holds_commits_for_generation(&self, now: Instant) -> bool {
+        let stall = self.settings.storage.stall;
+        // A secondary that has detached because of its state disk may still confirm every write.
+        let are_confirmed =
+            self.peer.alive && self.activity.is_streaming && self.activity.waited < stall;
+        self.awaits_generation()
+            && self.settings.procedure_options.replicated
+            && now.since(self.peer_lost_at) >= stall
+            && !are_confirmed
+    }
+
     fn replication_impediment(&self, now: Instant) -> Option<Impediment> {
         let link = self.link().filter(|_| self.settings.procedure_options.replicated)?;
         let stall = self.settings.storage.stall;
         let held = match link {
-            SecondaryProgress::PeerLost => {
-                self.awaits_generation() && now.since(self.peer_lost_at) >= stall
-            }
+            SecondaryProgress::PeerLost => self.holds_commits_for_generation(now),
             _ => self.activity.waited >= stall,
         };
         let is_late = held || self.activity.waited >= self.settings.storage.period;
