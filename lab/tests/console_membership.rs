@@ -301,6 +301,8 @@ fn a_mirror_returns_to_its_old_secondary_if_the_primary_dies_at_the_end_of_a_mov
     assert!(comes_true(|| waits(third.number)));
     let refusal = site.pair.cluster.havre(third.number, &["prim", "-m", MODULE]);
     assert!(refusal.expect_err("the copy is a mixture").to_string().contains("--force"));
+    let state = || site.pair.cluster.havre(third.number, &["state", "-m", MODULE]);
+    assert!(comes_true(|| state().is_ok_and(|it| it.contains("--also-remove"))));
     site.cluster(third.number, "place demo node2 node3 --also-remove node1", "").expect("placed");
     assert!(comes_true(|| waits(1)));
     site.pair.cluster.havre(1, &["prim", "-m", MODULE]).expect("chosen");

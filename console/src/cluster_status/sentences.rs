@@ -69,7 +69,7 @@ pub(crate) fn of(
         DataChoice::InconsistentCopy | DataChoice::LostServer | DataChoice::NoQuorum,
     ) = verdict.choice
     {
-        remedy = format!("{remedy} {}", words::last_resort(l));
+        remedy = format!("{remedy} {}", last_resort(l, cluster_status, module));
     }
     let is_about_data_path = matches!(
         verdict.cause,
@@ -91,6 +91,15 @@ pub(crate) fn of(
         }
     }
     VerdictSentences { headline, cause, remedy }
+}
+
+fn last_resort(l: Language, cluster_status: &ClusterStatus, module: &ModuleOverview) -> String {
+    let mut statuses =
+        module.members.iter().filter_map(|it| cluster_status.status(it, &module.name));
+    if cluster_status.nodes.len() > 2 && statuses.all(|it| it.lineage.current.is_none()) {
+        return format!("{} {}", words::last_resort(l), cause_words::undo_move(l, &module.name));
+    }
+    words::last_resort(l)
 }
 
 /// If both nodes report the module but wait for each other, returns the node whose copy is recorded

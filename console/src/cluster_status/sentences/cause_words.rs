@@ -203,6 +203,15 @@ words! {
         "Kein Eingriff nötig. Lassen Sie {node} bis zum Ende der Resynchronisierung eingeschaltet."
         "No es necesario intervenir. Mantenga {node} encendido hasta que termine la \
          resincronización.";
+    undo_move(module)
+        "After a move, the former secondary has a better copy: “havre cluster place {module} OLD \
+         NEW --also-remove PRIMARY”."
+        "Après un déplacement, l’ancien secondaire a une meilleure copie : « havre cluster place \
+         {module} OLD NEW --also-remove PRIMARY »."
+        "Nach einem Umzug hat der frühere Sekundärserver eine bessere Kopie: „havre cluster place \
+         {module} OLD NEW --also-remove PRIMARY“."
+        "Tras un traslado, el antiguo secundario tiene una copia mejor: «havre cluster place \
+         {module} OLD NEW --also-remove PRIMARY».";
     trouble(node, problem)
         "{node} reports a problem: {problem}." "{node} signale un problème : {problem}."
         "{node} meldet ein Problem: {problem}." "{node} informa de un problema: {problem}.";
