@@ -167,11 +167,9 @@ fn releases_without_a_common_version_are_told_which_one_to_upgrade() {
 
 #[test]
 fn a_successor_may_run_an_older_release_than_the_machine_that_it_replaces() {
-    let identity = |number| MemberIdentity::of_node(CLUSTER, NodeId(number), &key(1));
-    let mut own = Sealer::new(identity(0), 1);
-    own.open(&sealed(&mut Sealer::new(identity(1), 1), 0)).expect("the same release");
-    let older = VersionRange { newest: OURS.newest - 1, ..OURS };
-    let mut successor = Sealer::speaking(older, identity(1), 1);
+    let mut own = node(0, 1);
+    own.open(&node(1, 1).seal(NodeId(0), &message(1)).expect("small")).expect("the same release");
+    let mut successor = speaks(OURS.oldest, OURS.newest - 1, 1);
     assert!(successor.open(&sealed(&mut own, 1)).is_err());
     let greeting = own.seal_for_successor(NodeId(1), &message(4)).expect("small");
     assert!(successor.open(&greeting).is_ok());
