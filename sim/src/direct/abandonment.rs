@@ -96,7 +96,9 @@ impl Abandonments {
         let heir = self.lone_fault.and_then(|it| it.heir(direct));
         let has_changed = std::mem::replace(&mut self.heir, heir) != heir;
         let needs_death = self.lone_fault.is_some_and(LoneFault::needs_death);
-        if let Some(heir) = heir.filter(|_| is_occasion && needs_death || has_changed) {
+        if let Some(heir) = heir.filter(|_| is_occasion && needs_death || has_changed)
+            && !self.lone_fault.is_some_and(|it| it.must_outdate_heir(direct))
+        {
             let (peer, fate) = (heir.other(), if needs_death { "dies" } else { "is cut off" });
             let victim = needs_death.then_some(peer);
             if let Err(harm) = direct.copy_without_plan().comes_back(victim, Some(heir)) {

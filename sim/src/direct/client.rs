@@ -125,6 +125,10 @@ impl DirectEngine<'_> {
         waiting.map(|open| open.began).filter(|began| Some(*began) > acknowledged).min()
     }
 
+    pub(super) fn has_open_barrier(&self, host: HostId) -> bool {
+        self.client.open.iter().any(|open| open.host == host && open.barrier.is_some())
+    }
+
     fn is_reachable(&self, host: HostId, without_client: bool) -> bool {
         let machine = &self.machines[host.index()];
         let client = self.net.carries_tcp(HostId::C, host) && self.net.carries_tcp(host, HostId::C);

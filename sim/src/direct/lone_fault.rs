@@ -23,21 +23,11 @@ const REBOOT_MAX: Duration = Duration::from_mins(5);
 /// The only event since the pair was last protected.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum LoneFault {
-    /// A switchover, or the failover after a power cut of the primary.
-    Takeover {
-        from: HostId,
-    },
-    ClientsLost {
-        primary: HostId,
-    },
-    MembersChange {
-        secondary: HostId,
-    },
-    IdlePowerCut {
-        secondary: HostId,
-        at: SimTime,
-        next_tag: u64,
-    },
+    Switchover { from: HostId },
+    Failover { from: HostId },
+    ClientsLost { primary: HostId },
+    MembersChange { secondary: HostId },
+    IdlePowerCut { secondary: HostId, at: SimTime, next_tag: u64 },
 }
 
 impl LoneFault {
@@ -49,10 +39,10 @@ impl LoneFault {
             && at.since(ledger.last_ack()?.0).min(direct.steady_for()?) >= IDLE_MIN;
         let fault = match direct.plan.steps[*index].action {
             PlanAction::Command { command: ModuleCommand::Swap, .. } => {
-                Self::Takeover { from: primary }
+                Self::Switchover { from: primary }
             }
             PlanAction::PowerCut { who, .. } if direct.hosts(who, &[]) == [primary] => {
-                Self::Takeover { from: primary }
+                Self::Failover { from: primary }
             }
             PlanAction::PowerCut { .. } if is_idle => {
                 Self::IdlePowerCut { secondary: primary.other(), at, next_tag: ledger.next_tag() }
@@ -81,13 +71,18 @@ impl LoneFault {
         !matches!(self, Self::ClientsLost { .. })
     }
 
+    /// Returns whether a commit is waiting that can complete only once the heir is outdated.
+    pub(super) fn must_outdate_heir(self, direct: &DirectEngine<'_>) -> bool {
+        matches!(self, Self::Failover { from } if direct.has_open_barrier(from.other()))
+    }
+
     /// Returns the node that must be able to take over now.
     pub(super) fn heir(self, direct: &DirectEngine<'_>) -> Option<HostId> {
         let machine = |host: HostId| &direct.machines[host.index()];
         match self {
             Self::ClientsLost { primary } => Some(primary.other()),
             Self::MembersChange { secondary } => (!direct.roster.agrees()).then_some(secondary),
-            Self::Takeover { from } => {
+            Self::Switchover { from } | Self::Failover { from } => {
                 (machine(from.other()).os.app == ApplicationState::Starting).then_some(from)
             }
             Self::IdlePowerCut { secondary, at, next_tag } => (!machine(secondary).powered
