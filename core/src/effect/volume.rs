@@ -177,4 +177,6 @@ pub enum VolumeEvent {
     Flushed,
     /// A change has arrived after [`Flushed`](Self::Flushed).
     Receiving,
+    /// A target that was to be resynchronised is closing, and its source has never accepted it.
+    Untouched,
 }

@@ -211,6 +211,8 @@ pub struct Mirror {
     /// durable record does not show the failure yet.
     unfit: bool,
     unfit_at: Option<Instant>,
+    /// How many attempts at a resync may have changed a copy that was merely old before them.
+    resync_attempts: Option<u32>,
     application: bool,
     progress: Option<ResyncProgress>,
     quarantined_folders: Vec<QuarantinedFiles>,
@@ -308,6 +310,7 @@ impl Mirror {
             outdated: false,
             unfit: false,
             unfit_at: None,
+            resync_attempts: None,
             application: false,
             progress: None,
             quarantined_folders: Vec::new(),

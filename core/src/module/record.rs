@@ -47,6 +47,8 @@ pub enum RecordChange {
     Advance(Generation),
     /// A resync is overwriting the local copy.
     Inconsistent,
+    /// The resync has not begun, so the local copy is only outdated.
+    Untouched,
     /// The peer continues without the local copy.
     Outdated,
     /// The recorded history is discarded, because the directories do not hold the copy that the
@@ -103,7 +105,10 @@ impl RecordChange {
             Self::Settled if lineage.copy == CopyState::NotFlushed => {
                 lineage.copy = CopyState::Consistent;
             }
-            Self::Outdated | Self::NotFlushed | Self::Settled => {}
+            Self::Untouched if lineage.copy == CopyState::Inconsistent => {
+                lineage.copy = CopyState::Outdated;
+            }
+            Self::Outdated | Self::NotFlushed | Self::Settled | Self::Untouched => {}
             Self::Renounced => *lineage = Lineage::blank(),
             Self::Adopt(source) => lineage.adopt(source),
             Self::Retract(before) => {

@@ -424,6 +424,9 @@ impl ReplicationTarget {
             self.connected = false;
             out.push(TargetAction::Disconnect);
         }
+        if self.session.is_none() && self.overwrites == OverwriteRight::UntilCaughtUp {
+            out.push(TargetAction::Event(VolumeEvent::Untouched));
+        }
         self.state = TargetState::Draining;
         self.announcement = None;
         self.drain = Some(TargetDrain { op, syncing: false });

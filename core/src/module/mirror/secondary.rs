@@ -42,12 +42,32 @@ impl Mirror {
         }
         let (source, full) = (self.settings.peer, self.needs_full_resync());
         (self.outdated, self.edition.compares_all) = (false, full);
+        self.resync_attempts = self.is_merely_old().then_some(1);
         let options = self.settings.procedure_options;
         self.become_secondary(
             now,
             procedure::follow(options, source, generation, quarantine_as, full),
             out,
         );
+    }
+
+    fn is_merely_old(&self) -> bool {
+        let own = &self.runner.record_writer.durable().lineage;
+        matches!(own.copy, CopyState::Consistent | CopyState::Outdated)
+            && self.lineage().copy != CopyState::Inconsistent
+            && !self.must_compare_all()
+            && self.summary().is_some_and(|it| compare(own, &it.lineage) == Relation::RemoteNewer)
+    }
+
+    /// Withdraws the record that the copy is inconsistent, if no attempt has overwritten anything.
+    pub(super) fn resync_never_began(&mut self, out: &mut Out<MirrorAction>) {
+        self.resync_attempts = self.resync_attempts.and_then(|it| it.checked_sub(1));
+        if self.resync_attempts.take_if(|it| *it == 0).is_some()
+            && !self.unfit
+            && !self.mode.follows()
+        {
+            self.persist(vec![RecordChange::Untouched], MirrorRecordPurpose::Note, out);
+        }
     }
 
     pub(super) fn become_secondary(
@@ -116,6 +136,8 @@ impl Mirror {
             return;
         };
         self.outdated = false;
+        let earlier = if self.is_merely_old() { Some(0) } else { self.resync_attempts };
+        self.resync_attempts = earlier.and_then(|it| it.checked_add(1));
         self.transition(now, MirrorMode::Joining, StateReason::ResynchronisingAgain, out);
         let full = self.needs_full_resync();
         self.edition.compares_all = full;

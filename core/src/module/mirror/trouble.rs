@@ -54,6 +54,7 @@ impl Mirror {
             }
             VolumeEvent::Flushed => self.target_flushed(out),
             VolumeEvent::Receiving => self.target_receives(out),
+            VolumeEvent::Untouched => self.resync_never_began(out),
             VolumeEvent::Failed { error } => self.volume_failed(now, &error, out),
             VolumeEvent::QuarantinedFiles(folders) => self.files_quarantined(folders, out),
             VolumeEvent::Trouble { reason } => {

@@ -120,6 +120,10 @@ impl Mirror {
             Decision::Wait(reason) => {
                 // Make a transition only if the reason has changed.
                 if reason != present {
+                    // The resync may turn out never to have begun.
+                    if present == WaitReason::InconsistentCopy {
+                        self.runner.reason = reason.clone().into();
+                    }
                     self.transition(now, MirrorMode::Waiting(reason.clone()), reason.into(), out);
                 }
             }
