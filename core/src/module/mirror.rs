@@ -238,6 +238,9 @@ pub struct Mirror {
     promised_until: Instant,
     storage: StorageMonitor,
     proof: Option<AwaitedProof>,
+    /// Set while the state disk is broken. The peer's report that it reaches the witness is
+    /// believed only from this time on.
+    witness_believed_at: Option<Instant>,
     /// The data path's reply to the last probe.
     activity: SourceActivity,
     /// The time at which an in-sync secondary was last lost.
@@ -326,6 +329,7 @@ impl Mirror {
             promised_until: beginning.promises.peer_until,
             storage: StorageMonitor::new(settings.procedure_options.replicated),
             proof: None,
+            witness_believed_at: None,
             activity: SourceActivity::default(),
             peer_lost_at: now,
             resync_watch: None,

@@ -419,6 +419,7 @@ impl Machine for MirrorModule {
                 self.send_to_quorum(now, quorum::QuorumInput::ClaimAnswered { nonce, verdict })
             }
             ModuleInput::WitnessAnswered(reply) => {
+                self.mirror.note_witness_reply(now);
                 self.send_to_quorum(now, quorum::QuorumInput::WitnessAnswered(reply))
             }
             ModuleInput::Commanded(request, command) => {

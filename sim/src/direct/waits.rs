@@ -168,6 +168,7 @@ mod tests {
             (UnavoidableWait::NoVote, "no-vote-of-new-witness"),
             (UnavoidableWait::NoVote, "no-vote-before-the-change"),
             (UnavoidableWait::NoVote, "no-vote-after-a-reboot"),
+            (UnavoidableWait::NoVote, "no-vote-of-a-broken-disk"),
             (UnavoidableWait::Outdated, "outdated"),
             (UnavoidableWait::Inconsistent, "inconsistent"),
             (UnavoidableWait::NotFlushed, "not-flushed"),

@@ -16,7 +16,10 @@
 
 use std::time::Duration;
 
-use super::{FollowingProgress, Mirror, MirrorAction, MirrorMode, SecondaryProgress};
+use super::{
+    FollowingProgress, Mirror, MirrorAction, MirrorMode, SecondaryProgress,
+    placement::HANDICAP_DELAY,
+};
 use crate::{
     effect::{Effect, Outcome, SourceActivity, VolumeRequest},
     event::EventKind,
@@ -65,6 +68,9 @@ impl Mirror {
         for (target, health) in self.storage.judge(now, &limits) {
             self.report_health(target, health, out);
         }
+        let is_broken = self.storage.health_of(StorageTarget::StateDisk) >= StorageHealth::Hung;
+        self.witness_believed_at =
+            is_broken.then(|| self.witness_believed_at.unwrap_or(now + HANDICAP_DELAY));
         self.act_on_health(now, out);
         self.continue_after_note(now, out);
         self.close_without_unhealthy_secondary(now, out);
@@ -175,6 +181,7 @@ impl Mirror {
             _ if lost && (self.peer_can_take_back() || self.is_reopening()) => {
                 self.fence_to(now, StopGoal::Wait(reason), out);
             }
+            MirrorMode::Primary { .. } if self.successor_lacks_vote(now) => {}
             MirrorMode::Promoting { .. }
             | MirrorMode::Primary { .. }
             | MirrorMode::Restarting { .. }
@@ -278,6 +285,26 @@ impl Mirror {
             Some(SecondaryProgress::PeerLost) => self.proof.is_some() || self.idle_until.is_some(),
             _ => false,
         }
+    }
+
+    /// Returns whether only the state disk is broken, and the peer may not reach the witness. This
+    /// node cannot record a consent, so fencing would stop the application on both nodes. The data
+    /// path fails as soon as a write needs the write-intent log, which is on the same disk.
+    fn successor_lacks_vote(&self, now: Instant) -> bool {
+        let (Some(believed_at), Some(peer)) = (self.witness_believed_at, self.summary()) else {
+            return false;
+        };
+        let has_vote = now >= believed_at && peer.fitness.is_none_or(|it| it.reaches_witness);
+        let works = |target| self.storage.health_of(target) < StorageHealth::Hung;
+        !has_vote
+            && !self.has_no_witness()
+            && !self.switches_in_sync()
+            && works(StorageTarget::DataDisk)
+            && works(StorageTarget::DataPath)
+    }
+
+    pub fn note_witness_reply(&mut self, now: Instant) {
+        self.witness_believed_at = self.witness_believed_at.map(|_| now);
     }
 
     /// Returns whether a silent peer may be alive, and waiting for the lease that this node holds.
