@@ -265,6 +265,8 @@ mutants! {
     ResyncUndoesConsent,
     /// A primary does not become the last man standing before its dead witness is replaced.
     LayoutPartsLate,
+    /// A copy of the witness at a new address passes for the original.
+    LayoutTrustsCopiedWitness,
     /// A node waits for a peer whose broken disk keeps it from storing the layout.
     LayoutAwaitsBrokenNode,
     /// A working witness is given up before its successor has replied.

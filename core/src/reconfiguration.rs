@@ -42,7 +42,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use self::voting::{AskedVote, EarlyParting, Proposal};
-pub use self::voting::{ChangeRefusal, missing_address, witness_reply};
+pub use self::voting::{ChangeRefusal, WitnessService, missing_address, witness_reply};
 use crate::{
     config::{
         cluster::ClusterConfig,
@@ -112,7 +112,7 @@ impl LayoutRecord {
 
     fn witness_change(&self) -> WitnessChange {
         let (old, new) = (&self.applied, self.newest());
-        if old.0.arrival_of(NodeId::WITNESS) == new.0.arrival_of(NodeId::WITNESS) {
+        if new.0.keeps_witness_of(&old.0) || old.0.witness.is_none() && new.0.witness.is_none() {
             WitnessChange::None
         } else if self.is_settled && new.id().revision == old.id().revision + 1 {
             if new.0.witness.is_some() { WitnessChange::Alone } else { WitnessChange::Removal }
@@ -421,7 +421,7 @@ impl Reconfiguration {
         let id = record.newest().id();
         if let Some(proposal) = self.proposal.take_if(|proposal| proposal.layout.id() == id) {
             let outcome = failure.clone().map_or(Ok(()), |why| Err(ChangeRefusal::NotStored(why)));
-            out.push(ReconfigurationAction::Decided(proposal.layout.id(), outcome));
+            out.push(ReconfigurationAction::Decided(proposal.asked, outcome));
         }
         if failure.is_some() {
             self.waiting_for = failure;

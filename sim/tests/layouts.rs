@@ -63,6 +63,7 @@ fn scenarios_expose_the_other_planted_bugs_in_membership_changes() {
         (Mutant::LayoutAwaitsBrokenNode, "state-disk-fails-during-a-change"),
         (Mutant::LayoutKeepsOldData, "failover-after-the-vote"),
         (Mutant::LayoutTrustsSilentWitness, "new-witness-is-unreachable"),
+        (Mutant::LayoutTrustsCopiedWitness, "original-of-a-copied-witness-returns"),
         (Mutant::LayoutPartsLate, "secondary-dies-while-witness-moves"),
         (Mutant::LayoutKeepsRetiredWitness, "partition-while-the-witness-retires"),
         (Mutant::LayoutRivalAccepted, "two-administrators"),

@@ -107,6 +107,20 @@ impl ClusterConfig {
         self.arrival_of(member).is_some_and(|arrival| other.arrival_of(member) == Some(arrival))
     }
 
+    /// Returns whether the witness is certainly the same machine as in `older`. A change of its
+    /// address skips a revision if the machine at the new address may be a copy.
+    pub fn keeps_witness_of(&self, older: &Self) -> bool {
+        self.shares_member(older, NodeId::WITNESS)
+            && (self.witness == older.witness || self.readdresses_witness_of(older))
+    }
+
+    /// Returns whether this layout only gives the very machine of `older`'s witness a new address.
+    pub fn readdresses_witness_of(&self, older: &Self) -> bool {
+        self.history.id.revision == older.history.id.revision + 1
+            && self.shares_member(older, NodeId::WITNESS)
+            && self.witness != older.witness
+    }
+
     /// Returns whether this layout explicitly places a module on a node where `older` does not.
     pub fn places_more_than(&self, older: &Self) -> bool {
         self.history.placements.iter().any(|(module, nodes)| {

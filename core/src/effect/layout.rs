@@ -67,8 +67,9 @@ impl LayoutSwitch {
         new: &ClusterConfig,
         modules: BTreeMap<ModuleId, ModuleSetup>,
     ) -> Self {
-        let members = new.node_ids().chain(new.witness.as_ref().map(|_| NodeId::WITNESS));
-        let arrived = members.filter(|member| !new.shares_member(old, *member)).collect();
+        let nodes = new.node_ids().filter(|node| !new.shares_member(old, *node));
+        let is_other_witness = new.witness.is_some() && !new.keeps_witness_of(old);
+        let arrived = nodes.chain(is_other_witness.then_some(NodeId::WITNESS)).collect();
         Self { cluster: new.clone(), modules, arrived }
     }
 }

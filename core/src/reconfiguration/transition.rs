@@ -122,7 +122,7 @@ impl Reconfiguration {
                 && before.members.iter().all(stays)
                 && before.quorum == after.quorum
                 && (before.quorum != QuorumPolicy::Lease
-                    || layout.0.shares_member(&self.running.0, NodeId::WITNESS));
+                    || layout.0.keeps_witness_of(&self.running.0));
             let is_peer_removed =
                 before.members.iter().any(|it| layout.0.arrival_of(*it).is_none());
             AffectedModule { module, leaves, gets_new_peer, is_peer_removed, keeps_voters }
@@ -314,7 +314,8 @@ impl Reconfiguration {
         let uses_witness =
             affected.iter().any(|it| it.module.before.config.quorum == QuorumPolicy::Lease);
         let mut members = self.reachable(self.record.newest());
-        let needs_nodes = !self.moves_only_witness();
+        // A node needs the witness's new address most if another node has died.
+        let needs_nodes = !self.record.newest().0.readdresses_witness_of(&self.running.0);
         members.retain(|it| if *it == NodeId::WITNESS { uses_witness } else { needs_nodes });
         let behind = self.behind(&members, LayoutStage::Stored);
         // A peer that has parted has seen that every member has the layout.
@@ -334,15 +335,6 @@ impl Reconfiguration {
             out.push(ReconfigurationAction::Command(status.module, ModuleCommand::Start));
         }
         Some(format!("{} must first run on the node that keeps it", status.name))
-    }
-
-    /// Returns whether nothing changes but the witness's address. A node then does not wait for the
-    /// other nodes, because it needs that address most if one of them has died.
-    fn moves_only_witness(&self) -> bool {
-        let (old, new) = (&self.running, self.record.newest());
-        new.id().revision == old.id().revision + 1
-            && new.0.shares_member(&old.0, NodeId::WITNESS)
-            && new.0.witness != old.0.witness
     }
 
     /// Returns whether the newest layout takes an address away from `node`.

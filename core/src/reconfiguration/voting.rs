@@ -28,6 +28,8 @@ const VOTE_LIMIT: Duration = Duration::from_secs(5);
 /// How long a node that is to be shut out (removed or replaced) may take to object. Its silence
 /// counts as consent.
 const OBJECTION_LIMIT: Duration = Duration::from_secs(2);
+/// How long a witness that gets a new address may take to confirm that it is no copy.
+const IDENTITY_LIMIT: Duration = Duration::from_secs(1);
 
 /// The reason why a membership change was not made. The cluster is unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -51,6 +53,8 @@ const BUSY: &str = "another administrator is changing the cluster at this moment
 
 #[derive(Debug, Clone)]
 pub(super) struct Proposal {
+    /// The ID under which the administrator expects the decision.
+    pub(super) asked: LayoutId,
     base: LayoutId,
     pub(super) layout: ClusterLayout,
     /// The members whose votes are missing.
@@ -143,8 +147,14 @@ impl Reconfiguration {
         let (missing, mut leavers): (BTreeSet<_>, _) =
             members.partition(|member| layout.0.shares_member(&self.running.0, *member));
         leavers.remove(&NodeId::WITNESS);
-        self.proposal =
-            Some(Proposal { base, layout: layout.clone(), missing, leavers, begun: now });
+        self.proposal = Some(Proposal {
+            asked: layout.id(),
+            base,
+            layout: layout.clone(),
+            missing,
+            leavers,
+            begun: now,
+        });
         self.step_at = now;
         self.asked_to_vote(AskedVote { from: self.node, base, layout }, out);
     }
@@ -152,16 +162,31 @@ impl Reconfiguration {
     /// Repeats the proposal to the members that have not voted, or abandons it.
     pub(super) fn pursue_proposal(&mut self, now: Instant, out: &mut Out<ReconfigurationAction>) {
         let is_late = |it: &mut Proposal| now >= it.begun + VOTE_LIMIT;
-        if let Some(Proposal { layout, missing, .. }) = self.proposal.take_if(is_late) {
+        if let Some(Proposal { asked, layout, missing, .. }) = self.proposal.take_if(is_late) {
             let names: Vec<&str> = missing.iter().map(|member| name(&layout.0, *member)).collect();
             let refusal = ChangeRefusal::Silent(names.join(", "));
-            out.push(ReconfigurationAction::Decided(layout.id(), Err(refusal)));
+            out.push(ReconfigurationAction::Decided(asked, Err(refusal)));
         }
+        self.doubt_silent_witness(now);
         let Some(Proposal { base, layout, missing, leavers, .. }) = &self.proposal else { return };
         for to in missing.union(leavers).copied().filter(|it| *it != self.node) {
             let (base, layout) = (*base, Box::new(layout.clone()));
             let message = ReconfigurationMessage::Propose { base, layout };
             out.push(ReconfigurationAction::Send { to, message });
+        }
+    }
+
+    /// Begins the vote again with a layout under which the witness may be a copy, whose original
+    /// could return to the old address. The mirrors then part, as for the successor of a dead one.
+    fn doubt_silent_witness(&mut self, now: Instant) {
+        let members = self.reachable(self.record.newest()).into_iter().chain([self.node]);
+        if let Some(proposal) = &mut self.proposal
+            && now >= proposal.begun + IDENTITY_LIMIT
+            && proposal.missing.contains(&NodeId::WITNESS)
+            && proposal.layout.0.readdresses_witness_of(&self.running.0)
+        {
+            proposal.layout.0.history.id.revision += 1;
+            (proposal.missing, proposal.begun) = (members.collect(), now);
         }
     }
 
@@ -201,7 +226,8 @@ impl Reconfiguration {
         }
         // A witness that no module uses may be dead. It receives the layout when it is back.
         let uses_witness =
-            survey.modules.iter().any(|it| it.before.config.quorum == QuorumPolicy::Lease);
+            survey.modules.iter().any(|it| it.before.config.quorum == QuorumPolicy::Lease)
+                || asked.layout.0.readdresses_witness_of(&self.running.0);
         if let Some(proposal) = self.proposal.as_mut().filter(|_| !uses_witness) {
             proposal.missing.remove(&NodeId::WITNESS);
         }
@@ -263,8 +289,9 @@ impl Reconfiguration {
         // A pending switch would use the new layout at once, without parting any mirror for it.
         let is_busy = is_overtaken || must_switch;
         if let Some(why) = objection.or_else(|| is_busy.then(|| BUSY.to_owned())) {
+            let asked = proposal.asked;
             self.proposal = None;
-            out.push(ReconfigurationAction::Decided(id, Err(self.objection_of(from, why))));
+            out.push(ReconfigurationAction::Decided(asked, Err(self.objection_of(from, why))));
         } else if proposal.missing.is_empty() && proposal.leavers.is_empty() {
             let next = Some(proposal.layout.clone());
             self.persist(LayoutRecord { next, ..self.record.clone() }, out);
@@ -347,6 +374,15 @@ pub fn missing_address(address: impl Display) -> String {
     )
 }
 
+/// Whether a witness's process has received a request for a lease. Nodes send such requests only to
+/// the address in use, so a copy that was started at another address has received none.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum WitnessService {
+    #[default]
+    NeverAsked,
+    Asked,
+}
+
 /// Handles a node's message on the witness, which has no modules and so applies a layout at once.
 /// `current` is the witness's layout. `has_address` returns `None` for a host name.
 ///
@@ -354,6 +390,7 @@ pub fn missing_address(address: impl Display) -> String {
 /// and then use.
 pub fn witness_reply(
     current: &ClusterConfig,
+    service: WitnessService,
     message: ReconfigurationMessage,
     has_address: impl Fn(&str) -> Option<bool>,
 ) -> (Option<ReconfigurationMessage>, Option<ClusterLayout>) {
@@ -368,7 +405,13 @@ pub fn witness_reply(
                     && layout.0.shares_member(current, NodeId::WITNESS)
             };
             let objection = new.filter(is_lost).map(missing_address);
-            (Some(ReconfigurationMessage::Vote { id: layout.id(), objection }), None)
+            let is_same_machine = service == WitnessService::Asked
+                && new.is_some_and(|new| has_address(new) == Some(true))
+                || mutant::active(Mutant::LayoutTrustsCopiedWitness);
+            let abstains =
+                objection.is_none() && !is_same_machine && layout.0.readdresses_witness_of(current);
+            let vote = ReconfigurationMessage::Vote { id: layout.id(), objection };
+            ((!abstains).then_some(vote), None)
         }
         ReconfigurationMessage::Vote { .. } => (None, None),
         ReconfigurationMessage::Report { layout, .. } => {

@@ -20,7 +20,7 @@ use havre_core::{
     ids::{ClusterId, LinkId, ModuleId, NodeId, OpId},
     machine::{Machine, Out, earliest},
     quorum::witness::{Witness, WitnessAction, WitnessInput},
-    reconfiguration::witness_reply,
+    reconfiguration::{WitnessService, witness_reply},
     time::Instant,
     wire::{
         frame::DatagramHeader,
@@ -122,6 +122,7 @@ struct WitnessProcess<N, O> {
     modules: BTreeMap<ClusterId, BTreeSet<ModuleId>>,
     /// The link and source address of each node's last datagram.
     addresses: BTreeMap<(ClusterId, NodeId), (LinkId, SocketAddr)>,
+    service: BTreeMap<ClusterId, WitnessService>,
     records: JoinSet<(OpId, bool)>,
     /// The write of a new layout, which yields the cluster. Only one runs at a time.
     layouts: JoinSet<ClusterId>,
@@ -153,6 +154,7 @@ pub async fn run<N: Net, O: WitnessOs>(
         clusters: clusters.collect(),
         modules,
         addresses: BTreeMap::new(),
+        service: BTreeMap::new(),
         records: JoinSet::new(),
         layouts: JoinSet::new(),
         out: Out::new(),
@@ -235,6 +237,7 @@ impl<N: Net, O: WitnessOs> WitnessProcess<N, O> {
                     }
                     _ => return,
                 };
+                self.service.insert(cluster, WitnessService::Asked);
                 // Secondaries send `TEST` to learn whether the witness could grant a failover.
                 // Without a working disk it could not, so it does not reply. It still renews a
                 // primary's lease.
@@ -263,7 +266,8 @@ impl<N: Net, O: WitnessOs> WitnessProcess<N, O> {
             return;
         };
         let has_address = |address: &str| Some(UdpSocket::bind((literal(address)?, 0)).is_ok());
-        let (reply, layout) = witness_reply(&current, message, has_address);
+        let service = self.service.get(&cluster).copied().unwrap_or_default();
+        let (reply, layout) = witness_reply(&current, service, message, has_address);
         if let Some(reply) = reply {
             self.send(cluster, from, &Message::Reconfiguration(reply));
         }

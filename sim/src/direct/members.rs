@@ -14,7 +14,7 @@ use havre_core::{
     config::{cluster::ClusterConfig, layout::ClusterLayout},
     ids::{ModuleId, NodeId},
     module::ModuleSetup,
-    reconfiguration::LayoutRecord,
+    reconfiguration::{LayoutRecord, WitnessService},
     wire::message::Message,
 };
 
@@ -123,7 +123,11 @@ impl MachineRoster {
     }
 
     fn host_in(&self, cluster: &ClusterConfig, member: NodeId) -> Option<HostId> {
-        self.machines.iter().find(|(_, it)| it.id == member && it.is_in(cluster)).map(|it| *it.0)
+        // Only its address distinguishes a witness from its copy.
+        let is_elsewhere =
+            |it: &JoinedMachine| it.only_address.as_deref() != address_of(cluster, 0, member);
+        let hosts = self.machines.iter().filter(|(_, it)| it.id == member && it.is_in(cluster));
+        hosts.min_by_key(|(_, it)| is_elsewhere(it)).map(|it| *it.0)
     }
 
     /// Returns the machine that `host` takes for `member`.
@@ -233,13 +237,22 @@ impl MachineRoster {
             id == NodeId::WITNESS && it.next_witness(of).is_some_and(|it| sender.is_in(it));
         (sender.is_in(&it.running) && is_expected || is_next).then(|| {
             self.at(host).has_heard_new_witness |= id == NodeId::WITNESS && from != HostId::W;
+            if matches!(of, Message::Witness { .. }) {
+                self.at(host).driver.service = WitnessService::Asked;
+            }
             self.at(host).driver.heard_at.insert((net, id), source);
             id
         })
     }
 
     pub(super) fn restore_addresses(&mut self) {
-        self.machines.values_mut().for_each(|it| it.only_address = None);
+        let identity = |it: &JoinedMachine| (it.id, it.joined_with.id());
+        let all = Vec::from_iter(self.machines.values().map(identity));
+        for it in self.machines.values_mut() {
+            if all.iter().filter(|other| **other == identity(it)).count() == 1 {
+                it.only_address = None;
+            }
+        }
     }
 }
 

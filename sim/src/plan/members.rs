@@ -22,6 +22,8 @@ pub enum MembersStep {
     SetAddress(Selector),
     /// The witness gets a new address, and has already lost the old one.
     MoveWitness,
+    /// A copy of the witness's machine starts at a new address, which the witness then gets.
+    CopyWitness,
     /// The machine dies for good, if the cluster is meant to survive that.
     Destroy,
     /// An impatient administrator runs `prim --force`, if the node is idle and has lost its peer.
@@ -39,6 +41,7 @@ impl fmt::Display for MembersStep {
             Self::SetWitness => f.write_str("set-witness"),
             Self::RemoveWitness => f.write_str("remove-witness"),
             Self::SetAddress(who) => write!(f, "set-address {}", who.name()),
+            Self::CopyWitness => f.write_str("copy-witness"),
             Self::MoveWitness => f.write_str("move-witness"),
             Self::Destroy => f.write_str("destroy"),
             Self::Insist => f.write_str("insist"),
@@ -59,6 +62,7 @@ impl FromStr for MembersStep {
             ["set-witness"] => Self::SetWitness,
             ["remove-witness"] => Self::RemoveWitness,
             ["set-address", who] => Self::SetAddress(who.parse()?),
+            ["copy-witness"] => Self::CopyWitness,
             ["move-witness"] => Self::MoveWitness,
             ["destroy"] => Self::Destroy,
             ["insist"] => Self::Insist,
@@ -66,7 +70,7 @@ impl FromStr for MembersStep {
                 return Err(SyntaxError::Invalid(format!(
                     "unknown membership step `{text}`; known: add-node, replace-node WHO \
                      [elsewhere], remove-node WHO, place WHO WHO, set-witness, remove-witness, \
-                     set-address WHO, move-witness, destroy, insist"
+                     set-address WHO, move-witness, copy-witness, destroy, insist"
                 )));
             }
         })

@@ -13,7 +13,7 @@ use havre_core::{
     status::{State, WaitReason},
 };
 
-use super::{LayoutInput, MachineRoster, members_of};
+use super::{JoinedMachine, LayoutInput, MachineRoster, members_of};
 use crate::{
     direct::{DirectEngine, MODULE, boot::MODULE_NAME, event::MachineInput},
     expect::Condition,
@@ -82,7 +82,7 @@ impl DirectEngine<'_> {
                 let network = cluster.lans[0].name.clone();
                 LayoutEdit::SetAddress { node: name(who)?, network, address }
             }
-            MembersStep::SetAddress(_) | MembersStep::MoveWitness => {
+            MembersStep::SetAddress(_) | MembersStep::MoveWitness | MembersStep::CopyWitness => {
                 LayoutEdit::SetWitnessAddress { address }
             }
         };
@@ -91,8 +91,22 @@ impl DirectEngine<'_> {
             let witness = self.roster.host_in(&cluster, NodeId::WITNESS)?;
             let has_moved = step == MembersStep::MoveWitness;
             self.roster.at(witness).only_address = has_moved.then(|| address.clone());
+            if step == MembersStep::CopyWitness {
+                self.copy_witness(witness, address)?;
+            }
         }
         self.propose(host, &edit, &also_removed)
+    }
+
+    fn copy_witness(&mut self, original: HostId, address: &str) -> Option<()> {
+        let (copy, it) = (self.unused_machine()?, self.roster.at(original));
+        let twin = JoinedMachine { only_address: Some(address.to_owned()), ..it.clone() };
+        it.only_address = it.running.witness.as_ref().map(|it| it.addr.clone());
+        self.roster.machines.insert(copy, twin);
+        self.machines[copy.index()].disk = self.machines[original.index()].disk.clone();
+        self.machines[copy.index()].disk.power_cut();
+        self.daemon_starts(copy);
+        Some(())
     }
 
     fn propose(&mut self, host: HostId, edit: &LayoutEdit, also_removed: &[String]) -> Option<()> {

@@ -16,7 +16,7 @@ use havre_core::{
     node::NodeConfig,
     reconfiguration::{
         ChangeRefusal, LayoutRecord, NodeSurvey, Reconfiguration, ReconfigurationAction,
-        ReconfigurationInput, SurveyedModule, witness_reply,
+        ReconfigurationInput, SurveyedModule, WitnessService, witness_reply,
     },
     wire::{message::Message, reconfiguration::ReconfigurationMessage},
 };
@@ -61,6 +61,7 @@ pub(super) struct ChangeDriver {
     pub(super) changes: Option<Reconfiguration>,
     /// The address from which each member was last heard on each network.
     pub(super) heard_at: BTreeMap<(u8, NodeId), String>,
+    pub(super) service: WitnessService,
     inputs: VecDeque<ReconfigurationInput>,
     store: RecordQueue<LayoutRecord>,
     /// Whether a record is being stored, or a change is being confirmed.
@@ -160,7 +161,7 @@ impl DirectEngine<'_> {
             self.drive_changes(host);
         } else if is_running && !it.driver.is_busy {
             let has = |address: &str| Some(it.only_address.as_ref().is_none_or(|it| it == address));
-            let (reply, layout) = witness_reply(&it.running, message, has);
+            let (reply, layout) = witness_reply(&it.running, it.driver.service, message, has);
             if let Some(reply) = reply {
                 self.transmit(0, host, from, Message::Reconfiguration(reply));
             }
