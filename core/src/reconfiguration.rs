@@ -49,8 +49,9 @@ use crate::{
         layout::{ClusterLayout, LayoutEdit, LayoutEditError, LayoutId},
     },
     effect::{ModuleCommand, ModuleSetup, NodeRestraint, WitnessChange},
-    ids::{ModuleId, NodeId},
+    ids::{LinkId, ModuleId, NodeId},
     machine::{Machine, Out},
+    mutant::{self, Mutant},
     status::ModuleStatus,
     time::Instant,
     wire::reconfiguration::{LayoutStage, ReconfigurationMessage},
@@ -302,6 +303,19 @@ impl Reconfiguration {
         let next = proposed.unwrap_or(&self.record.newest().0);
         let differs = !stays(&next) || next.witness != self.running.0.witness;
         (differs && next.witness.is_some()).then_some(next)
+    }
+
+    /// Returns the addresses that a proposed or committed change gives another node. Messages about
+    /// the change must go there too, because that node may have lost its present address.
+    pub fn next_addresses(&self, node: NodeId) -> impl Iterator<Item = (LinkId, &str)> {
+        let next = &self.proposal.as_ref().map_or(self.record.newest(), |it| &it.layout).0;
+        let stays = next.shares_member(&self.running.0, node)
+            && !mutant::active(Mutant::LayoutCallsOldAddress);
+        let lans = (0..).map(LinkId).zip(self.running.0.lans.iter().zip(&next.lans));
+        lans.filter_map(move |(link, (old, new))| {
+            let place = new.nodes.iter().find(|it| it.node == node)?;
+            (stays && !old.nodes.contains(place)).then_some((link, place.addr.as_str()))
+        })
     }
 
     /// Returns whether the newest layout has a witness that the layout in use lacks.

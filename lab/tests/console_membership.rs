@@ -382,6 +382,13 @@ fn the_command_line_changes_addresses_networks_and_the_witness() {
     site.change_address(0, "add 10.77.0.61/24");
     site.cluster(1, "set-address node1 10.77.0.61", "").expect("a new address");
     site.protects_on(0, 1);
+    assert_eq!(generation(&site), before, "the pair has stayed in sync");
+    // A node loses its address before Havre is told.
+    site.change_address(1, "flush");
+    site.change_address(1, "add 10.77.0.63/24");
+    site.cluster(0, "set-address node2 10.77.0.63", "").expect("it replies there");
+    site.protects_on(0, 1);
+    let before = generation(&site);
     site.change_address(0, "add 10.99.0.1/24");
     site.change_address(1, "add 10.99.0.2/24");
     let shown =

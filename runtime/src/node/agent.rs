@@ -20,7 +20,7 @@ mod inbox;
 mod lanes;
 mod rejections;
 
-use std::{collections::BTreeMap, rc::Rc, time::Duration};
+use std::{collections::BTreeMap, net::SocketAddr, rc::Rc, time::Duration};
 
 use havre_core::{
     effect::{Answer, Command, Effect, NodeInput, Outcome, Route, VolumeRequest},
@@ -48,7 +48,7 @@ use crate::{
     network::seal::{Rejected, Sealer},
     node::{
         journal::InputJournal,
-        net::{Datagram, Net, PROBE_LINK, Peers},
+        net::{Datagram, Net, PROBE_LINK, Peers, STRAY_LINK},
         os::Os,
     },
 };
@@ -91,6 +91,8 @@ struct Agent<M, N, O> {
     reconfiguration: Option<ReconfigurationSink>,
     /// Opens the replies of the witness that a membership change brings. It seals nothing.
     next_witness: Option<Sealer>,
+    /// The nodes that have reached this node on [`STRAY_LINK`].
+    callers: BTreeMap<NodeId, SocketAddr>,
 }
 
 /// Runs a node until [`Inbox::stop`] is called or every [`Inbox`] is dropped. Effects that are
@@ -131,6 +133,7 @@ where
         identity: IdentityCheck::new(config.incarnation),
         reconfiguration: None,
         next_witness: None,
+        callers: BTreeMap::new(),
     };
     let now = agent.os.now();
     agent.check_identity(now);
@@ -287,8 +290,10 @@ where
                 self.peers.heard(from, link, datagram.from);
                 match (message, &self.reconfiguration) {
                     (Message::Reconfiguration(message), Some(sink)) => {
+                        self.callers.extend((link == STRAY_LINK).then_some((from, datagram.from)));
                         let _ = sink.try_send((from, message));
                     }
+                    _ if link == STRAY_LINK => {}
                     (message, _) => self.step(now, NodeInput::Received { from, link, message }),
                 }
             }
@@ -448,6 +453,9 @@ where
         if to == NodeId::WITNESS && matches!(message, Message::Reconfiguration(_)) {
             // No other message may go there, because two machines must never grant leases.
             places.extend(self.net.next_witness().into_iter().map(|at| (PROBE_LINK, at)));
+        } else if matches!(message, Message::Reconfiguration(_)) {
+            places.extend(self.peers.next_places(to));
+            places.extend(self.callers.get(&to).map(|at| (STRAY_LINK, *at)));
         }
         for (link, address) in places {
             let sealed = match link {

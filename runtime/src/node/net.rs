@@ -25,6 +25,10 @@ pub const DATAGRAM_BYTES_MAX: usize = 64_000;
 /// has its address. They are open only while the node lacks one of its addresses.
 pub const PROBE_LINK: LinkId = LinkId(u16::MAX - 1);
 
+/// The link id of the sockets on which a node that lacks its address listens at another one. They
+/// carry only the membership change that gives the node this other address.
+pub const STRAY_LINK: LinkId = LinkId(u16::MAX - 2);
+
 /// Whether this machine has the addresses that `cluster.xml` assigns to its node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct OwnAddresses {

@@ -51,7 +51,7 @@ struct JoinedMachine {
     modules: BTreeMap<ModuleId, ModuleSetup>,
     /// The modules that were fetched and have not been started yet.
     fetched: Vec<ModuleId>,
-    /// Set for a witness that has lost its earlier addresses.
+    /// Set for a machine that has lost its earlier addresses on network 0.
     only_address: Option<String>,
     is_dead: bool,
     has_heard_new_witness: bool,
@@ -64,6 +64,12 @@ impl JoinedMachine {
     fn next_witness(&self, of: &Message) -> Option<&ClusterConfig> {
         let layout = self.driver.changes.as_ref()?.layout_of_next_witness();
         layout.filter(|_| matches!(of, Message::Reconfiguration(_)))
+    }
+
+    /// Returns the address of a node that lacks the one which its layout gives it.
+    fn stray_address(&self, net: u8) -> Option<&str> {
+        let only = self.only_address.as_deref().filter(|_| net == 0 && self.id != NodeId::WITNESS);
+        only.filter(|_| only != address_of(&self.running, net, self.id))
     }
 
     fn is_in(&self, cluster: &ClusterConfig) -> bool {
@@ -205,12 +211,24 @@ impl MachineRoster {
             NodeId::WITNESS => next.and_then(|it| address_of(it, net, to)),
             _ => sender.driver.heard_at.get(&(net, to)).map(String::as_str),
         };
-        let addresses = [address_of(&sender.running, net, to), further];
+        let is_about_change = matches!(of, Message::Reconfiguration(_));
+        let changes = sender.driver.changes.iter().filter(|_| is_about_change);
+        let moved =
+            changes.flat_map(|it| it.next_addresses(to)).find(|it| it.0.0 == u16::from(net));
+        let addresses = [address_of(&sender.running, net, to), further, moved.map(|it| it.1)];
+        let is_reply = is_about_change && further.is_some();
+        if sender.stray_address(net).is_some() && to != NodeId::WITNESS && !is_reply {
+            return Vec::new();
+        }
         let is_there = |it: &JoinedMachine| match (to, &it.only_address) {
             (NodeId::WITNESS, None) => {
                 it.is_in(&sender.running) || next.is_some_and(|next| it.is_in(next))
             }
-            (_, Some(only)) => addresses.contains(&Some(only)),
+            (NodeId::WITNESS, Some(only)) => addresses.contains(&Some(only)),
+            _ if it.stray_address(net).is_some() => {
+                (is_about_change || sender.id == NodeId::WITNESS)
+                    && addresses.contains(&it.stray_address(net))
+            }
             _ => addresses.contains(&address_of(&it.running, net, to)),
         };
         self.machines.iter().filter(|(_, it)| it.id == to && is_there(it)).map(|it| *it.0).collect()
@@ -229,10 +247,14 @@ impl MachineRoster {
             return self.id_of(from);
         }
         let (it, sender) = (&self.machines[&host], &self.machines[&from]);
-        let (id, source) = (sender.id, address_of(&sender.running, net, sender.id)?.to_owned());
+        let id = sender.id;
+        let source = sender.stray_address(net).or(address_of(&sender.running, net, id))?.to_owned();
+        let is_called =
+            (it.driver.changes.iter()).any(|it| it.next_addresses(id).any(|it| it.1 == source));
         let expected = [&it.running, &it.record.newest().0].map(|it| address_of(it, net, id));
-        let is_expected =
-            expected.contains(&Some(&source)) || [it.id, id].contains(&NodeId::WITNESS);
+        let is_expected = expected.contains(&Some(&source))
+            || is_called
+            || [it.id, id].contains(&NodeId::WITNESS);
         let is_next =
             id == NodeId::WITNESS && it.next_witness(of).is_some_and(|it| sender.is_in(it));
         (sender.is_in(&it.running) && is_expected || is_next).then(|| {

@@ -189,6 +189,10 @@ fn change(may_lack_witness: bool, draw: &mut DrawSequence) -> MembersStep {
         5 => MembersStep::RemoveNode(draw.pick(&[node, Spare])),
         6..=8 => MembersStep::SetWitness,
         9 | 10 => MembersStep::SetAddress(draw.pick(&[node, node, CurrentWitness])),
+        // A lost address is a partition.
+        11 if node == Secondary && !may_lack_witness => {
+            MembersStep::MoveNode(draw.pick(&[Primary, Secondary]))
+        }
         11 => MembersStep::MoveWitness,
         12 if may_lack_witness => MembersStep::RemoveWitness,
         _ => MembersStep::Place(draw.pick(&[Primary, Primary, node]), Spare),

@@ -24,6 +24,8 @@ pub enum MembersStep {
     MoveWitness,
     /// A copy of the witness's machine starts at a new address, which the witness then gets.
     CopyWitness,
+    /// A node gets a new address, and has already lost the old one.
+    MoveNode(Selector),
     /// The machine dies for good, if the cluster is meant to survive that.
     Destroy,
     /// An impatient administrator runs `prim --force`, if the node is idle and has lost its peer.
@@ -42,6 +44,7 @@ impl fmt::Display for MembersStep {
             Self::RemoveWitness => f.write_str("remove-witness"),
             Self::SetAddress(who) => write!(f, "set-address {}", who.name()),
             Self::CopyWitness => f.write_str("copy-witness"),
+            Self::MoveNode(who) => write!(f, "move-node {}", who.name()),
             Self::MoveWitness => f.write_str("move-witness"),
             Self::Destroy => f.write_str("destroy"),
             Self::Insist => f.write_str("insist"),
@@ -63,6 +66,7 @@ impl FromStr for MembersStep {
             ["remove-witness"] => Self::RemoveWitness,
             ["set-address", who] => Self::SetAddress(who.parse()?),
             ["copy-witness"] => Self::CopyWitness,
+            ["move-node", who] => Self::MoveNode(who.parse()?),
             ["move-witness"] => Self::MoveWitness,
             ["destroy"] => Self::Destroy,
             ["insist"] => Self::Insist,
@@ -70,7 +74,7 @@ impl FromStr for MembersStep {
                 return Err(SyntaxError::Invalid(format!(
                     "unknown membership step `{text}`; known: add-node, replace-node WHO \
                      [elsewhere], remove-node WHO, place WHO WHO, set-witness, remove-witness, \
-                     set-address WHO, move-witness, copy-witness, destroy, insist"
+                     set-address WHO, move-node WHO, move-witness, copy-witness, destroy, insist"
                 )));
             }
         })

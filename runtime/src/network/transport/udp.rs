@@ -35,7 +35,7 @@ use tracing::{debug, info, warn};
 use self::lans::{AddressPlan, LocalNetworks};
 use crate::{
     network::transport::names::{HostNames, addresses_of},
-    node::net::{DATAGRAM_BYTES_MAX, Datagram, Net, OwnAddresses, Peers},
+    node::net::{DATAGRAM_BYTES_MAX, Datagram, Net, OwnAddresses, Peers, STRAY_LINK},
 };
 
 use super::isolation::is_isolated;
@@ -43,7 +43,7 @@ use super::isolation::is_isolated;
 /// The interval between attempts to open a network's socket.
 const RETRY_PERIOD: Duration = Duration::from_secs(1);
 /// The interval between checks of whether the host names resolve to new addresses.
-const POLL_PERIOD: Duration = Duration::from_secs(5);
+const POLL_PERIOD: Duration = Duration::from_secs(3);
 /// The longest wait for name resolution at startup.
 const NAMES_LIMIT: Duration = Duration::from_secs(1);
 /// The longest wait for name resolution at startup if an earlier daemon saved addresses for all
@@ -200,10 +200,7 @@ impl UdpNet {
         if now < self.look_at.get() {
             return;
         }
-        let named = self.lans.as_ref().is_some_and(LocalNetworks::has_names);
-        if named || !self.all_open() {
-            self.refresh();
-        }
+        self.refresh();
         let period = if self.all_open() { POLL_PERIOD } else { RETRY_PERIOD };
         self.look_at.set(now + period);
     }
@@ -227,6 +224,8 @@ impl UdpNet {
         let mut failed = None;
         for link in &self.links {
             match link.reopen() {
+                // The missing address is the problem, and is reported for its own network.
+                _ if link.id == STRAY_LINK => {}
                 Ok(None) => {}
                 Ok(Some(missing)) => problems.extend(self.missing(link.id, missing)),
                 Err(error) => {
@@ -243,8 +242,8 @@ impl UdpNet {
         let network = self.lans.as_ref()?.name_of(link);
         Some(format!(
             "network {network}: no network interface of this node has the address {}: add that \
-             address to an interface (`ip address` shows the current addresses), or correct \
-             cluster.xml",
+             address to an interface (`ip address` shows the current addresses), run `havre \
+             cluster set-address` on another node, or correct cluster.xml",
             local.ip()
         ))
     }

@@ -153,10 +153,7 @@ impl LayoutDriver {
         let mut messages = self.inbox.reconfiguration_messages(WAITING_MAX);
         let (mut out, mut decisions, mut expected) = (Out::new(), BTreeMap::new(), None);
         loop {
-            let newest = &machine.record().newest().0;
-            newest
-                .node_ids()
-                .for_each(|node| self.peers.expect(node, literals(newest, node, |it| &it.addr)));
+            self.expect_addresses(&machine);
             let rest = machine.deadline().map(|at| at.since((self.clock)()));
             let input = tokio::select! {
                 biased;
@@ -187,6 +184,15 @@ impl LayoutDriver {
                 publish.send_replace(progress_of(&machine));
             }
             publish.send_replace(progress_of(&machine));
+        }
+    }
+
+    fn expect_addresses(&self, machine: &Reconfiguration) {
+        let newest = &machine.record().newest().0;
+        for node in newest.node_ids() {
+            let place = |(link, address)| Some((link, (literal(address)?, newest.port).into()));
+            let next = machine.next_addresses(node).filter_map(place).collect();
+            self.peers.expect(node, literals(newest, node, |it| &it.addr), next);
         }
     }
 

@@ -34,6 +34,8 @@ struct PeerMember {
     refused: Vec<IpAddr>,
     /// The addresses that a membership change in progress gives this member.
     expected: Vec<IpAddr>,
+    /// Where the messages about that change must go too.
+    next: Vec<(LinkId, SocketAddr)>,
 }
 
 /// The addresses of the members. Clones share one table, so all of them see later updates.
@@ -86,8 +88,15 @@ impl Peers {
     }
 
     /// Sets the addresses that a membership change gives a member, which may apply it first.
-    pub fn expect(&self, node: NodeId, addresses: Vec<IpAddr>) {
-        self.members().entry(node).or_default().expected = addresses;
+    pub fn expect(&self, node: NodeId, addresses: Vec<IpAddr>, next: Vec<(LinkId, SocketAddr)>) {
+        let mut members = self.members();
+        let member = members.entry(node).or_default();
+        member.expected = addresses.into_iter().chain(next.iter().map(|it| it.1.ip())).collect();
+        member.next = next;
+    }
+
+    pub(crate) fn next_places(&self, node: NodeId) -> Vec<(LinkId, SocketAddr)> {
+        self.members().get(&node).map(|member| member.next.clone()).unwrap_or_default()
     }
 
     /// Replaces the addresses of the rejected machines that claim to be `node`.

@@ -78,10 +78,13 @@ impl DirectEngine<'_> {
             },
             MembersStep::SetWitness => LayoutEdit::SetWitness { address },
             MembersStep::RemoveWitness => LayoutEdit::RemoveWitness,
-            MembersStep::SetAddress(who) if id(who)? != NodeId::WITNESS => {
+            MembersStep::SetAddress(who) | MembersStep::MoveNode(who)
+                if id(who)? != NodeId::WITNESS =>
+            {
                 let network = cluster.lans[0].name.clone();
                 LayoutEdit::SetAddress { node: name(who)?, network, address }
             }
+            MembersStep::MoveNode(_) => return None,
             MembersStep::SetAddress(_) | MembersStep::MoveWitness | MembersStep::CopyWitness => {
                 LayoutEdit::SetWitnessAddress { address }
             }
@@ -94,6 +97,13 @@ impl DirectEngine<'_> {
             if step == MembersStep::CopyWitness {
                 self.copy_witness(witness, address)?;
             }
+        }
+        if let LayoutEdit::SetAddress { node, address, .. } = &edit
+            && let Some(it) =
+                cluster.node_named(node).and_then(|it| self.roster.host_in(&cluster, it))
+        {
+            let has_moved = matches!(step, MembersStep::MoveNode(_));
+            self.roster.at(it).only_address = has_moved.then(|| address.clone());
         }
         self.propose(host, &edit, &also_removed)
     }

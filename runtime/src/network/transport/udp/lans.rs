@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     network::transport::names::{HostAddresses, HostNames},
-    node::net::{OwnAddresses, PROBE_LINK, Peers},
+    node::net::{OwnAddresses, PROBE_LINK, Peers, STRAY_LINK},
 };
 
 /// If a member has not replied for this many consecutive checks, it counts as not responding.
@@ -148,10 +148,6 @@ impl LocalNetworks {
         own.chain(members).filter_map(Host::name).collect()
     }
 
-    pub(super) fn has_names(&self) -> bool {
-        !self.names().is_empty()
-    }
-
     #[cfg(test)]
     pub(super) const fn names_for_tests(&self) -> &HostNames {
         &self.names
@@ -178,9 +174,12 @@ impl LocalNetworks {
     }
 
     /// Returns the network of each socket. Every network has two sockets, one for each IP family.
-    /// The last two sockets are for the probes that detect a cloned machine or greet a witness.
     pub(super) fn sockets(&self) -> impl Iterator<Item = LinkId> {
-        self.lans.iter().map(|lan| lan.id).chain([PROBE_LINK]).flat_map(|link| [link; 2])
+        self.lans
+            .iter()
+            .map(|lan| lan.id)
+            .chain([PROBE_LINK, STRAY_LINK])
+            .flat_map(|link| [link; 2])
     }
 
     /// Determines the addresses on which to listen, and updates the addresses of the other members.
@@ -243,7 +242,29 @@ impl LocalNetworks {
                 self.peers.place(member.node, lan.id, places.collect());
             }
         }
+        let stray = [true, false].map(|is_v4| self.stray_address(is_v4, &plan.own, &taken));
+        plan.locals.extend(stray);
         plan
+    }
+
+    /// Returns the address for [`STRAY_LINK`], which is the one that leads to the other members of
+    /// a network on which this node lacks its own.
+    fn stray_address(
+        &self,
+        is_v4: bool,
+        own: &OwnAddresses,
+        taken: &[IpAddr],
+    ) -> Option<SocketAddr> {
+        let is_lost = |lan: &&LocalNetwork| {
+            own.missing.iter().any(|it| lan.own == Some(Host::Address(it.ip())))
+        };
+        let is_free = |addr: &IpAddr| !taken.iter().any(|it| it == addr || it.is_unspecified());
+        self.lans.iter().filter(is_lost).find_map(|lan| {
+            let members = lan.members.iter().flat_map(|it| self.peers.on(it.node, lan.id));
+            let mut sources =
+                members.filter(|it| it.is_ipv4() == is_v4).filter_map(|it| towards(it.ip()));
+            Some(SocketAddr::new(sources.find(is_free)?, lan.port))
+        })
     }
 
     /// Determines which of this node's addresses in `cluster.xml` are missing from this machine.
