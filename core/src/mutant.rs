@@ -265,6 +265,8 @@ mutants! {
     ResyncUndoesConsent,
     /// A primary does not become the last man standing before its dead witness is replaced.
     LayoutPartsLate,
+    /// The files of a pre-copy pass for those of a first start.
+    LayoutTrustsPrecopy,
     /// A node is told of its new address only at the old one.
     LayoutCallsOldAddress,
     /// A copy of the witness at a new address passes for the original.

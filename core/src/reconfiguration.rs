@@ -31,6 +31,7 @@
 //! The driver carries out the actions in order. `Survey`, `Persist` and `Switch` are always the
 //! last action of a step, and the next input must be their result.
 
+pub mod arrival;
 mod transition;
 mod voting;
 

@@ -279,6 +279,15 @@ impl SimDisk {
         self.records.perform(DiskOp::SyncNames, self.faults.lying_flush);
     }
 
+    /// Writes a file at once, and durably.
+    pub fn put_file(&mut self, name: String, bytes: Vec<u8>) {
+        for op in
+            [DiskOp::WriteFile(name.clone(), bytes), DiskOp::SyncFile(name), DiskOp::SyncNames]
+        {
+            self.records.perform(op, false);
+        }
+    }
+
     /// Removes files at once, and durably.
     pub fn remove_files(&mut self, names: impl IntoIterator<Item = String>) {
         for op in names.into_iter().map(DiskOp::RemoveFile).chain([DiskOp::SyncNames]) {

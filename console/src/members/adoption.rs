@@ -23,9 +23,9 @@ use axum::{
 use havre_core::{
     checks_record::MaintenanceSwitch,
     config::{layout::LayoutId, module::ServiceMode},
-    effect::{Command, ModuleCommand, ModuleRecord, Record},
-    generation::CopyState,
+    effect::{Command, ModuleCommand, Record},
     ids::{ModuleId, NodeId},
+    reconfiguration::arrival::precopied_record,
     status::State as ModuleState,
 };
 use havre_runtime::{
@@ -281,7 +281,9 @@ async fn install(console: &Console, module: OfferedModule, package: Vec<u8>) -> 
     let own = console.client(console.own_name());
     own.stage(&name, id.0, package, StagePurpose::Apply).await?;
     if is_precopied && is_replicated {
-        record_as_inconsistent(console, id).await?;
+        let state_dir = console.state_dir().to_owned();
+        let record = Record::Module { module: id, record: precopied_record() };
+        on_a_thread(move || ModuleRecords::open(&state_dir)?.save(&record)).await?;
     }
     own.apply_staged(&name).await?;
     if let Some(on) = boot {
@@ -295,13 +297,4 @@ async fn install(console: &Console, module: OfferedModule, package: Vec<u8>) -> 
         own.give(&name, ModuleCommand::Start, None).await?;
     }
     Ok(())
-}
-
-/// A pre-copy leaves a mixture of older and newer files. Without this record, the loss of the
-/// primary would look like a first start, and a plain `prim` would accept that mixture.
-async fn record_as_inconsistent(console: &Console, module: ModuleId) -> Result<()> {
-    let (state_dir, mut record) = (console.state_dir().to_owned(), ModuleRecord::blank());
-    record.lineage.copy = CopyState::Inconsistent;
-    let save = move || ModuleRecords::open(&state_dir)?.save(&Record::Module { module, record });
-    Ok(on_a_thread(save).await?)
 }

@@ -11,7 +11,10 @@ mod driver;
 use std::collections::BTreeMap;
 
 use havre_core::{
-    config::{cluster::ClusterConfig, layout::ClusterLayout},
+    config::{
+        cluster::ClusterConfig,
+        layout::{ClusterLayout, LayoutId},
+    },
     ids::{ModuleId, NodeId},
     module::ModuleSetup,
     reconfiguration::{LayoutRecord, WitnessService},
@@ -51,6 +54,8 @@ struct JoinedMachine {
     modules: BTreeMap<ModuleId, ModuleSetup>,
     /// The modules that were fetched and have not been started yet.
     fetched: Vec<ModuleId>,
+    /// The layout under which this node has been prepared for a move of the first module.
+    reserve: Option<LayoutId>,
     /// Set for a machine that has lost its earlier addresses on network 0.
     only_address: Option<String>,
     is_dead: bool,
@@ -105,6 +110,7 @@ impl MachineRoster {
             running: layout.0.clone(),
             modules: BTreeMap::new(),
             fetched: Vec::new(),
+            reserve: None,
             only_address: None,
             is_dead: false,
             has_heard_new_witness: false,

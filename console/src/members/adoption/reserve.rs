@@ -1,10 +1,12 @@
-//! Keeps the package of a mirror that is being moved to this node. The old secondary uninstalls the
-//! mirror, so no node would have it if the primary died before this node had fetched it.
+//! Keeps the package of a mirror that is being moved to this node.
+//! [`arrival`](havre_core::reconfiguration::arrival) decides what becomes of it.
 
 use std::{fs, path::PathBuf};
 
 use anyhow::{Context as _, Result};
-use havre_core::{config::layout::LayoutId, ids::ModuleId};
+use havre_core::{
+    config::layout::LayoutId, ids::ModuleId, reconfiguration::arrival::ReserveStanding,
+};
 use havre_runtime::{node::server::on_a_thread, system::store::write_private};
 
 use super::{OfferedModule, fetch_package, install, offered_by};
@@ -32,13 +34,11 @@ pub(super) async fn due(console: &Console) -> Option<(OfferedModule, Vec<u8>)> {
     let bytes = on_a_thread(|| fs::read(file)).await.ok()?;
     let mut parts = bytes.splitn(2, |byte| *byte == b'\n');
     let (base, offer): (LayoutId, OfferedModule) = serde_json::from_slice(parts.next()?).ok()?;
-    let history = &console.membership.config().history;
-    if history.placements.get(&offer.name).is_some_and(|it| it.contains(&console.membership.node()))
-    {
-        return Some((offer, parts.next()?.to_vec()));
-    }
-    if history.id > base {
-        forget(console).await;
+    let own = &console.membership;
+    match ReserveStanding::of(&offer.name, base, own.node(), own.config()) {
+        ReserveStanding::Due => return Some((offer, parts.next()?.to_vec())),
+        ReserveStanding::Void => forget(console).await,
+        ReserveStanding::Early => {}
     }
     None
 }

@@ -127,6 +127,9 @@ impl DirectEngine<'_> {
         if matches!(edit, LayoutEdit::SetWitness { .. } | LayoutEdit::RemoveWitness) {
             self.roster.parts_early_until = self.now.plus_micros(EARLY_PARTING_US);
         }
+        if let LayoutEdit::Place { nodes, .. } = edit {
+            self.keep_reserve(nodes);
+        }
         let nonce = self.machines[host.index()].draw(0, u32::MAX.into());
         let record = &self.roster.at(host).record;
         self.control.refused[host.index()] = false;
@@ -137,6 +140,20 @@ impl DirectEngine<'_> {
             (_, Err(error)) => self.change_refused(host, error.to_string()),
         }
         Some(())
+    }
+
+    /// Prepares the new node of a move. The pre-copy's data path is simulated in `volume`.
+    fn keep_reserve(&mut self, nodes: &[String]) {
+        let Some(primary) = self.primary().filter(|_| self.plan.setup.replicated) else { return };
+        let cluster = self.roster.at(primary).running.clone();
+        for node in nodes.iter().filter_map(|name| cluster.node_named(name)) {
+            if let Some(host) = self.roster.host_in(&cluster, node)
+                && self.daemon_runs(host)
+                && self.module(host).is_none()
+            {
+                self.roster.at(host).reserve = Some(cluster.history.id);
+            }
+        }
     }
 
     pub(super) fn change_refused(&mut self, host: HostId, why: String) {

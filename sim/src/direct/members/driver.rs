@@ -16,7 +16,9 @@ use havre_core::{
     node::NodeConfig,
     reconfiguration::{
         ChangeRefusal, LayoutRecord, NodeSurvey, Reconfiguration, ReconfigurationAction,
-        ReconfigurationInput, SurveyedModule, WitnessService, witness_reply,
+        ReconfigurationInput, SurveyedModule, WitnessService,
+        arrival::{ReserveStanding, precopied_record},
+        witness_reply,
     },
     wire::{message::Message, reconfiguration::ReconfigurationMessage},
 };
@@ -313,11 +315,21 @@ impl DirectEngine<'_> {
         true
     }
 
+    fn take_due_reserve(&mut self, host: HostId) -> Option<ModuleSetup> {
+        let it = self.roster.at(host);
+        let standing = ReserveStanding::of(boot::MODULE_NAME, it.reserve?, it.id, &it.running);
+        it.reserve.take_if(|_| standing != ReserveStanding::Early)?;
+        let is_due = standing == ReserveStanding::Due && !it.modules.contains_key(&MODULE);
+        let cluster = is_due.then(|| it.running.clone())?;
+        self.setups_under(host, &cluster).remove(&MODULE)
+    }
+
     /// Installs and starts the modules that were placed on a node, as its console does.
     fn fetch_modules(&mut self, host: HostId) {
         let mut fetched = std::mem::take(&mut self.roster.at(host).fetched);
         let command = ModuleCommand::Start;
         fetched.retain(|&module| !self.accepts(host, Command::Module { module, command }));
+        let reserved = self.take_due_reserve(host);
         let it = &self.roster.machines[&host];
         let sources = self.roster.machines.iter().filter(|&(&source, other)| {
             other.running.history.id == it.running.history.id
@@ -328,15 +340,21 @@ impl DirectEngine<'_> {
         let wanted = sources.flat_map(|(_, other)| &other.modules).find(|(module, setup)| {
             setup.config.members.contains(&it.id) && !it.modules.contains_key(module)
         });
-        if let Some((&module, setup)) = wanted {
+        if let Some((&module, setup)) = reserved.as_ref().map(|it| (&MODULE, it)).or(wanted) {
             let setup = setup.clone();
             // A module that was on this node before has left its data, but not its records.
             let disk = &mut self.machines[host.index()].disk;
             disk.remove_files([node::record_name(module), node::checks_name(module)]);
+            let mut saved = Box::new(SavedState::default().of(module));
+            if reserved.is_some() {
+                saved.record = precopied_record();
+                let bytes = serde_json::to_vec(&saved.record).expect("a record is plain data");
+                disk.put_file(node::record_name(module), bytes);
+            }
             self.roster.at(host).modules.insert(module, setup.clone());
             self.renew_signature(host);
             let ModuleSetup { name, signature, config } = setup;
-            let (config, saved) = (Box::new(config), Box::new(SavedState::default().of(module)));
+            let config = Box::new(config);
             self.accepts(host, Command::Install { module, name, signature, config, saved });
             fetched.push(module);
         }

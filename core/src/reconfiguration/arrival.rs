@@ -1,0 +1,44 @@
+//! Decides how a mirror arrives on the node that a *pre-copy* has filled for a move.
+//!
+//! The old secondary uninstalls the mirror, so no node would have it if the primary died before the
+//! new node had fetched it. That node therefore keeps the package as a *reserve*.
+
+use crate::{
+    config::{cluster::ClusterConfig, layout::LayoutId},
+    effect::ModuleRecord,
+    generation::CopyState,
+    ids::NodeId,
+    mutant::{self, Mutant},
+};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ReserveStanding {
+    /// The move has not been applied yet.
+    Early,
+    /// The node must install the module with [`precopied_record`], from the reserve if need be.
+    Due,
+    /// Another change has come instead of the move.
+    Void,
+}
+
+impl ReserveStanding {
+    /// Judges the reserve of `module` that `node` has kept since the layout `base`.
+    pub fn of(module: &str, base: LayoutId, node: NodeId, running: &ClusterConfig) -> Self {
+        let history = &running.history;
+        match history.placements.get(module) {
+            Some(nodes) if nodes.contains(&node) => Self::Due,
+            _ if history.id > base => Self::Void,
+            _ => Self::Early,
+        }
+    }
+}
+
+/// Returns the record that must be durable before the module is installed. A pre-copy leaves a
+/// mixture of older and newer files, which a plain `prim` would otherwise accept as a first start.
+pub fn precopied_record() -> ModuleRecord {
+    let mut record = ModuleRecord::blank();
+    if !mutant::active(Mutant::LayoutTrustsPrecopy) {
+        record.lineage.copy = CopyState::Inconsistent;
+    }
+    record
+}
