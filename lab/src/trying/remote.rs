@@ -238,10 +238,11 @@ impl UpArguments {
         let mut command = Command::new(program);
         command.arg("lab").args(words).env(IS_SESSION, "1");
         // As its standard input, the lock stays with the laboratory's process.
-        let mut child =
-            command.stdin(lock).stdout(File::create(&log)?).stderr(Stdio::null()).spawn()?;
+        let output = File::create(&log)?;
+        let mut child = command.stdin(lock).stdout(output.try_clone()?).stderr(output).spawn()?;
         drop(command);
-        while !socket.exists() {
+        // The socket's file exists a moment before the laboratory listens on it.
+        while UnixStream::connect(&socket).is_err() {
             if child.try_wait()?.is_some() {
                 return Err(RemoteFailure(INTERNAL, failure_in(&log)));
             }
