@@ -278,6 +278,10 @@ impl Reconfiguration {
         out: &mut Out<ReconfigurationAction>,
     ) {
         let must_switch = self.must_switch();
+        let must_confirm = from == NodeId::WITNESS
+            && objection.is_none()
+            && self.proposal.iter().any(|it| it.layout.0.readdresses_witness_of(&self.running.0));
+        let id = if must_confirm { confirmation(id) } else { id };
         let Some(proposal) = self.proposal.as_mut().filter(|it| it.layout.id() == id) else {
             return;
         };
@@ -374,6 +378,12 @@ pub fn missing_address(address: impl Display) -> String {
     )
 }
 
+/// Returns the ID of the second vote, with which a witness confirms that it is no copy. Older
+/// releases neither send nor count it. The function is its own inverse.
+const fn confirmation(id: LayoutId) -> LayoutId {
+    LayoutId { nonce: !id.nonce, ..id }
+}
+
 /// Whether a witness's process has received a request for a lease. Nodes send such requests only to
 /// the address in use, so a copy that was started at another address has received none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -386,14 +396,13 @@ pub enum WitnessService {
 /// Handles a node's message on the witness, which has no modules and so applies a layout at once.
 /// `current` is the witness's layout. `has_address` returns `None` for a host name.
 ///
-/// Returns the reply, and a layout that the witness must store
-/// and then use.
+/// Returns the replies, and a layout that the witness must store and then use.
 pub fn witness_reply(
     current: &ClusterConfig,
     service: WitnessService,
     message: ReconfigurationMessage,
     has_address: impl Fn(&str) -> Option<bool>,
-) -> (Option<ReconfigurationMessage>, Option<ClusterLayout>) {
+) -> (Vec<ReconfigurationMessage>, Option<ClusterLayout>) {
     match message {
         ReconfigurationMessage::Propose { layout, .. } => {
             let [old, new] = [current, &layout.0].map(|it| Some(&it.witness.as_ref()?.addr));
@@ -408,19 +417,19 @@ pub fn witness_reply(
             let is_same_machine = service == WitnessService::Asked
                 && new.is_some_and(|new| has_address(new) == Some(true))
                 || mutant::active(Mutant::LayoutTrustsCopiedWitness);
-            let abstains =
-                objection.is_none() && !is_same_machine && layout.0.readdresses_witness_of(current);
-            let vote = ReconfigurationMessage::Vote { id: layout.id(), objection };
-            ((!abstains).then_some(vote), None)
+            let confirms = is_same_machine && old != new;
+            let ids = [layout.id()].into_iter().chain(confirms.then(|| confirmation(layout.id())));
+            let vote = |id| ReconfigurationMessage::Vote { id, objection: objection.clone() };
+            (ids.map(vote).collect(), None)
         }
-        ReconfigurationMessage::Vote { .. } => (None, None),
+        ReconfigurationMessage::Vote { .. } => (Vec::new(), None),
         ReconfigurationMessage::Report { layout, .. } => {
             let (id, stage) = (current.history.id, LayoutStage::Applied);
             let layout =
                 layout.filter(|it| it.id() > id && it.0.shares_member(current, NodeId::WITNESS));
             let reply =
                 ReconfigurationMessage::Report { id, stage, layout: None, wants_reply: false };
-            (Some(reply), layout.map(|layout| *layout))
+            (vec![reply], layout.map(|layout| *layout))
         }
     }
 }

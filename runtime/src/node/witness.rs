@@ -267,8 +267,8 @@ impl<N: Net, O: WitnessOs> WitnessProcess<N, O> {
         };
         let has_address = |address: &str| Some(UdpSocket::bind((literal(address)?, 0)).is_ok());
         let service = self.service.get(&cluster).copied().unwrap_or_default();
-        let (reply, layout) = witness_reply(&current, service, message, has_address);
-        if let Some(reply) = reply {
+        let (replies, layout) = witness_reply(&current, service, message, has_address);
+        for reply in replies {
             self.send(cluster, from, &Message::Reconfiguration(reply));
         }
         if let Some(layout) = layout {

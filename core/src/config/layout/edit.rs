@@ -117,9 +117,9 @@ impl LayoutEdit {
     ) -> Result<ClusterLayout, LayoutEditError> {
         let mut next = current.clone();
         // A node that is removed or replaced need not vote, so it may have committed a change of
-        // its own. Skipping a revision makes that node's change the older one.
+        // its own. That change may have skipped one revision, so skipping two makes it older.
         let shuts_out = matches!(self, Self::ReplaceNode { .. } | Self::RemoveNode { .. });
-        let revision = current.history.id.revision + 1 + u64::from(shuts_out);
+        let revision = current.history.id.revision + 1 + 2 * u64::from(shuts_out);
         self.edit(&mut next, revision)?;
         if next == *current {
             return Err(LayoutEditError::Unchanged);

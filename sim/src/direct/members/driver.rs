@@ -163,8 +163,8 @@ impl DirectEngine<'_> {
             self.drive_changes(host);
         } else if is_running && !it.driver.is_busy {
             let has = |address: &str| Some(it.only_address.as_ref().is_none_or(|it| it == address));
-            let (reply, layout) = witness_reply(&it.running, it.driver.service, message, has);
-            if let Some(reply) = reply {
+            let (replies, layout) = witness_reply(&it.running, it.driver.service, message, has);
+            for reply in replies {
                 self.transmit(0, host, from, Message::Reconfiguration(reply));
             }
             layout.into_iter().for_each(|it| self.store_layout(host, LayoutRecord::of(it)));
