@@ -339,7 +339,10 @@ impl AffectedModule<'_> {
             ));
         }
         if self.leaves && is_replaced {
-            return Some(format!(
+            // A move may have been interrupted before this node had a whole copy.
+            let is_empty =
+                self.module.before.config.rfs.is_some() && status.lineage.current.is_none();
+            return (!is_empty).then(|| format!(
                 "{module} was being moved away from this node, which now has its only copy; make \
                  this change on this node"
             ));
