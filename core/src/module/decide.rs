@@ -258,6 +258,10 @@ fn usable(lineage: &Lineage) -> bool {
 fn origin(view: &RoleFacts<'_>) -> Origin {
     match (view.lineage.current, view.was_primary) {
         (None, _) => Origin::Forced,
+        // Repeating a failover must not outrank a peer that has kept running behind a partition.
+        (Some(it), true) if it.origin == Origin::Failover && !view.lineage.peer_in_sync => {
+            Origin::Failover
+        }
         (Some(_), true) => Origin::Standalone,
         (Some(_), false) => Origin::Failover,
     }
