@@ -134,10 +134,12 @@ impl Mirror {
     /// Returns whether the mirror is stopped, has retired its witness, or is primary in a
     /// generation that it has durably begun without its peer. Only then may its voters change.
     pub fn has_parted(&self) -> bool {
-        let is_standalone = self.mode == MirrorMode::Primary { link: SecondaryProgress::Absent }
-            && !self.runner.record_writer.durable().lineage.peer_in_sync
-            && !self.record_changes()
-            && !self.is_retiring_witness();
+        let is_standalone =
+            matches!(self.mode, MirrorMode::Primary { .. } | MirrorMode::FailingBack { .. })
+                && self.link() == Some(SecondaryProgress::Absent)
+                && !self.runner.record_writer.durable().lineage.peer_in_sync
+                && !self.record_changes()
+                && !self.is_retiring_witness();
         let is_unchecked = mutant::active(Mutant::LayoutAppliedInSync)
             && matches!(self.mode, MirrorMode::Primary { .. });
         is_standalone || self.is_at_rest() || self.switches_in_sync() || is_unchecked
