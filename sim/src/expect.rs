@@ -299,10 +299,11 @@ pub enum WaitWord {
 }
 
 impl WaitWord {
-    const NAMES: [(&'static str, Self); 14] = [
+    const NAMES: [(&'static str, Self); 15] = [
         ("not-up-to-date", Self::NotUpToDate),
         ("never-started", Self::NeverStarted),
         ("peer-not-ready", Self::PeerNotReady),
+        ("inconsistent", Self::InconsistentCopy),
         ("half-copied", Self::InconsistentCopy), // Stored name.
         ("failover-off", Self::FailoverOff),
         ("no-quorum", Self::NoQuorum),
