@@ -352,12 +352,18 @@ impl Mirror {
     /// policy `lease`, the node that lost the lease is already stopping.
     fn met_primary(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
         use crate::quorum::policy::PolicyKind;
-        let Some(summary) = self.summary().filter(|b| b.open) else { return };
+        let Some(summary) = self.summary() else { return };
+        // A peer that hears no heartbeats never consents, and cannot open while this node holds the
+        // virtual IP. This node has acknowledged nothing alone, so it can give way.
+        let is_deadlock = self.awaits_generation()
+            && summary.state == State::Alone
+            && self.settings.procedure_options.replicated
+            && self.settings.policy != PolicyKind::Lease;
         let local = &self.runner.record_writer.durable().lineage;
         match compare(local, &summary.lineage) {
             // The peer has taken over, and this node did not notice. For example, this node may be
             // a virtual machine that was paused together with its clock.
-            Relation::RemoteNewer => {
+            Relation::RemoteNewer if summary.open || is_deadlock => {
                 self.notify(EventKind::SplitBrain { stays: false }, out);
                 return self.fence(now, out);
             }
@@ -365,7 +371,10 @@ impl Mirror {
             Relation::LocalNewer => return,
             _ => {}
         }
-        if self.settings.policy == PolicyKind::Lease || self.runner.sequence.is_some() {
+        if !summary.open
+            || self.settings.policy == PolicyKind::Lease
+            || self.runner.sequence.is_some()
+        {
             return;
         }
         if stays(self.settings.node, local, self.settings.peer, &summary.lineage) {
