@@ -9,7 +9,7 @@ use std::time::Duration;
 use havre_core::{
     config::module::StartFailure,
     effect::Command,
-    status::{Impediment, NodeStatus, Phase, WaitReason},
+    status::{Impediment, NodeStatus, WaitReason},
     verdict::{
         DataChoice, NodeStatement, Protection, STATEMENT_AGE_MAX, Verdict, VerdictAdvice,
         VerdictCause as Cause,
@@ -114,13 +114,18 @@ fn a_split_brain_is_reported_as_running_twice_and_then_requires_a_choice_of_data
     pair.play("cut = 'a | b'\nexpect = 'a ALONE Ready, b ALONE Ready', within = '15s'");
     let both = [(status_of(&pair, A), 5, 2), (status_of(&pair, B), 5, 0)];
     assert_verdict!(judged(&both), RunsTwice, Cause::TwoPrimaries);
-    let mut about_to = both;
-    let rival = &mut about_to[1].0.modules[0];
-    (rival.phase, rival.address_held) = (Phase::Transient, false);
-    assert_verdict!(judged(&about_to), Unprotected, Cause::NotHeard { .. });
     pair.play("order = 'nodes', do = 'stop'\nexpect = 'a STOP, b STOP', within = '15s'");
     let found = assert_verdict!(verdict(&pair, &[A, B]), NotRunning, Cause::Diverged);
     assert!(found.needs_choice_of_data());
+}
+
+#[test]
+fn a_node_that_cannot_get_the_virtual_ip_does_not_count_as_running() {
+    let mut pair = TestCluster::judged(mirror(Policy::None), &[]);
+    pair.become_pair();
+    pair.play("weather = 'a | b', loss = 1.0\nexpect = 'b ALONE Transient', within = '15s'");
+    pair.play("hold = 'b ALONE Transient', for = '2s'");
+    assert_verdict!(verdict(&pair, &[A, B]), Unprotected, Cause::NotHeard { .. });
 }
 
 /// If the statuses of the two nodes contradict each other, the verdict is never "protected".

@@ -22,6 +22,19 @@ pub(crate) use havre_runtime::api::VerdictSentences;
 use super::{ClusterStatus, ModuleOverview};
 use crate::words::Language;
 
+/// Says what happens if the only serving node fails.
+fn outlook(l: Language, verdict: &Verdict, only: &str) -> String {
+    let is_unguarded = |it: &VerdictAdvice| {
+        matches!(it, VerdictAdvice::NoWitness | VerdictAdvice::WitnessSwitchedOff)
+    };
+    match &verdict.cause {
+        VerdictCause::NotHeard { .. } if verdict.advice.iter().any(is_unguarded) => {
+            words::if_it_fails_unheard(l, only)
+        }
+        _ => words::if_it_fails(l, only),
+    }
+}
+
 pub(crate) fn of(
     l: Language,
     cluster_status: &ClusterStatus,
@@ -32,7 +45,7 @@ pub(crate) fn of(
     if let (Protection::Unprotected, [only]) = (verdict.protection, &verdict.serving[..])
         && lacks_standby(&verdict.cause)
     {
-        cause = format!("{cause} {}", words::if_it_fails(l, only));
+        cause = format!("{cause} {}", outlook(l, verdict, only));
     }
     let status = |node: &String| cluster_status.status(node, &module.name);
     match &verdict.cause {

@@ -57,6 +57,11 @@ words! {
         "Si {node} tombe en panne maintenant, l’application sera indisponible."
         "Fällt {node} jetzt aus, ist die Anwendung nicht mehr verfügbar."
         "Si {node} falla ahora, la aplicación quedará fuera de servicio.";
+    if_it_fails_unheard(node)
+        "If {node} stops now, the other server may continue with older data."
+        "Si {node} s’arrête maintenant, l’autre serveur peut continuer avec des données anciennes."
+        "Stoppt {node} jetzt, arbeitet der andere Server möglicherweise mit älteren Daten weiter."
+        "Si {node} se detiene ahora, el otro servidor puede continuar con datos más antiguos.";
     last_resort()
         "If that is not possible, you can continue with the available data, but changes may be \
          lost."

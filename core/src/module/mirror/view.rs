@@ -3,7 +3,10 @@
 use super::{FollowingProgress, Mirror, MirrorMode, SecondaryProgress};
 use crate::{
     generation::CopyState,
-    module::{script, sequence::Goal},
+    module::{
+        script,
+        sequence::{Goal, ProcedureStep, RunningProcedure},
+    },
     quorum::policy::PolicyKind,
     status::{
         Arbiter, CommandStatus, MirrorSafeguards, ModuleStatus, PeerStatus, Phase, State,
@@ -78,6 +81,14 @@ impl Mirror {
             }
             _ => false,
         }
+    }
+
+    /// Returns whether the virtual IP has been added, and not merely requested.
+    fn holds_address(&self) -> bool {
+        let step = self.runner.sequence.as_ref().and_then(RunningProcedure::current);
+        let is_requested =
+            matches!(step, Some(ProcedureStep::AddressAdd | ProcedureStep::AddressTake));
+        self.runner.address_held && !is_requested && self.no_address.is_none()
     }
 
     /// Returns the summary of this module for heartbeats. `wanting` is true if this node is asking
@@ -170,7 +181,7 @@ impl Mirror {
             since: self.runner.since,
             up_to_date,
             lineage,
-            address_held: self.runner.address_held,
+            address_held: self.holds_address(),
             application: self.application,
             epoch: self.epoch,
             lease_until: None,
