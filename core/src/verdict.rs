@@ -110,14 +110,19 @@ impl Verdict {
         let reports = current.iter().filter_map(|statement| Report::of(module, *statement));
         let groups: BTreeSet<_> =
             reports.map(|report| (report.members(), report.module.farm.is_some())).collect();
-        let verdicts = groups.iter().map(|(names, is_farm)| {
-            let members = Member::gather(module, names, &current);
+        let gathered =
+            |(names, is_farm): (_, bool)| (Member::gather(module, &names, &current), is_farm);
+        let groups = Vec::from_iter(groups.into_iter().map(gathered));
+        let verdicts = groups.iter().map(|(members, is_farm)| {
             let verdict = match &members[..] {
                 [one, other] if !is_farm => mirror::judge([one, other]),
-                _ => farm::judge(&members),
+                _ => farm::judge(members),
             };
-            let counts = members.len() > 1 || verdict.cause != VerdictCause::AllStopped;
-            (counts, Self { advice: advice::gather(&verdict, &members), ..verdict })
+            let is_superseded =
+                !is_farm && groups.iter().any(|(it, _)| mirror::supersedes(it, members));
+            let counts =
+                !is_superseded && (members.len() > 1 || verdict.cause != VerdictCause::AllStopped);
+            (counts, Self { advice: advice::gather(&verdict, members), ..verdict })
         });
         let worst = verdicts.max_by_key(|(counts, verdict)| (*counts, verdict.protection));
         let worst = worst.map(|(_, verdict)| verdict);

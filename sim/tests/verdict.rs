@@ -128,6 +128,17 @@ fn a_node_that_cannot_get_the_virtual_ip_does_not_count_as_running() {
     assert_verdict!(verdict(&pair, &[A, B]), Unprotected, Cause::NotHeard { .. });
 }
 
+#[test]
+fn the_new_node_of_an_interrupted_move_does_not_hide_the_node_that_serves() {
+    let mut pair = TestCluster::judged(mirror(Policy::Lease), &[]);
+    let mut third = status_of(&pair, B);
+    (third.name, third.node.0, third.modules[0].peers[0].alive) = ("n3".into(), 2, false);
+    pair.become_pair();
+    pair.play("after = '1s', power_cut = 'a'\nexpect = 'b ALONE Ready', within = '15s'");
+    let found = judged(&[(status_of(&pair, B), 0, 0), (third, 0, 0)]);
+    assert_verdict!(found, Unprotected, Cause::Silent { .. });
+}
+
 /// If the statuses of the two nodes contradict each other, the verdict is never "protected".
 #[test]
 fn nodes_that_disagree_are_never_called_protected() {

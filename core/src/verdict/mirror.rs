@@ -38,6 +38,19 @@ pub(super) fn judge(pair: [&Member<'_>; 2]) -> Verdict {
     }
 }
 
+/// Two pairs that share a node are one mirror in the middle of a move. Returns whether `pair` says
+/// more about it than `other`, because only `pair` has the application, or else a whole copy.
+pub(super) fn supersedes(pair: &[Member<'_>], other: &[Member<'_>]) -> bool {
+    let weight = |members: &[Member<'_>]| {
+        let has_history =
+            |it: &Member<'_>| it.status().is_some_and(|it| it.lineage.current.is_some());
+        let serves = members.iter().any(Member::serves);
+        (serves, serves || members.iter().any(has_history))
+    };
+    pair.iter().any(|it| other.iter().any(|peer| peer.name == it.name))
+        && weight(pair) > weight(other)
+}
+
 /// Returns whether both nodes certainly ran the application at the same time.
 fn runs_twice(pair: [&Member<'_>; 2]) -> bool {
     let overlap = match pair.map(|member| member.report) {
