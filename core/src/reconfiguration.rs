@@ -114,9 +114,11 @@ impl LayoutRecord {
 
     fn witness_change(&self) -> WitnessChange {
         let (old, new) = (&self.applied, self.newest());
+        // A witness that stays, but may be a copy, has made the change skip a revision.
+        let step = 1 + u64::from(new.0.shares_member(&old.0, NodeId::WITNESS));
         if new.0.keeps_witness_of(&old.0) || old.0.witness.is_none() && new.0.witness.is_none() {
             WitnessChange::None
-        } else if self.is_settled && new.id().revision == old.id().revision + 1 {
+        } else if self.is_settled && new.id().revision == old.id().revision + step {
             if new.0.witness.is_some() { WitnessChange::Alone } else { WitnessChange::Removal }
         } else {
             WitnessChange::Combined

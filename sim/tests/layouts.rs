@@ -108,6 +108,7 @@ fn a_change_of_witness_or_address_survives_the_death_of_either_node_at_any_momen
         ("set-witness", "replicated = false"),
         ("set-witness", "policy = 'none'"),
         ("remove-witness", ""),
+        ("set-address w", ""),
         ("set-address a", ""),
         ("set-address b", "replicated = false"),
     ] {

@@ -177,7 +177,7 @@ impl Reconfiguration {
     }
 
     /// Begins the vote again with a layout under which the witness may be a copy, whose original
-    /// could return to the old address. The mirrors then part, as for the successor of a dead one.
+    /// could return to the old address. The mirrors then treat it as a new witness.
     fn doubt_silent_witness(&mut self, now: Instant) {
         let members = self.reachable(self.record.newest()).into_iter().chain([self.node]);
         if let Some(proposal) = &mut self.proposal

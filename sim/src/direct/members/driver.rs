@@ -155,14 +155,17 @@ impl DirectEngine<'_> {
         from: NodeId,
         message: ReconfigurationMessage,
     ) {
-        let is_running = self.daemon_runs(host);
+        let (is_running, is_behind_nat) = (self.daemon_runs(host), self.seed.is_multiple_of(3));
         let it = self.roster.at(host);
         if it.id != NodeId::WITNESS {
             it.driver.inputs.push_back(ReconfigurationInput::Received { from, message });
             it.driver.inputs.truncate(WAITING_MAX);
             self.drive_changes(host);
         } else if is_running && !it.driver.is_busy {
-            let has = |address: &str| Some(it.only_address.as_ref().is_none_or(|it| it == address));
+            let has = |address: &str| match &it.only_address {
+                Some(only) => Some(only == address),
+                None => (!is_behind_nat).then_some(true),
+            };
             let (replies, layout) = witness_reply(&it.running, it.driver.service, message, has);
             for reply in replies {
                 self.transmit(0, host, from, Message::Reconfiguration(reply));
