@@ -265,6 +265,8 @@ mutants! {
     ResyncUndoesConsent,
     /// A primary does not become the last man standing before its dead witness is replaced.
     LayoutPartsLate,
+    /// A stopped node leaves it to the next witness to know that its copy is outdated.
+    LayoutTrustsOldRecord,
     /// The files of a pre-copy pass for those of a first start.
     LayoutTrustsPrecopy,
     /// A node is told of its new address only at the old one.

@@ -66,6 +66,7 @@ fn scenarios_expose_the_other_planted_bugs_in_membership_changes() {
         (Mutant::LayoutTrustsCopiedWitness, "original-of-a-copied-witness-returns"),
         (Mutant::LayoutCallsOldAddress, "node-boots-with-only-its-new-address"),
         (Mutant::LayoutTrustsPrecopy, "primary-dies-at-the-end-of-a-move"),
+        (Mutant::LayoutTrustsOldRecord, "old-copy-of-the-witness-names-an-outdated-node"),
         (Mutant::LayoutPartsLate, "secondary-dies-while-witness-moves"),
         (Mutant::LayoutKeepsRetiredWitness, "partition-while-the-witness-retires"),
         (Mutant::LayoutRivalAccepted, "two-administrators"),

@@ -6,6 +6,7 @@ use super::{
     edition::RESTORED,
     failback::{FailureSequel, PromotionStage},
     health::AwaitedProof,
+    retirement::WitnessRetirement,
 };
 use crate::{
     event::{Actor, EventKind, ModuleAction},
@@ -32,10 +33,16 @@ impl Mirror {
     }
 
     /// Returns the history with which this node may correct the witness's record. A membership
-    /// change relies on that record as it is.
+    /// change relies on that record as it is, unless the witness succeeds a retired one. It may
+    /// then be an old copy of that witness.
     pub(super) fn proven_history(&self) -> Vec<Generation> {
         let lineage = self.lineage();
-        let counts = lineage.copy == CopyState::Consistent && self.restraint == Default::default();
+        let has_heir = matches!(
+            self.retirement,
+            WitnessRetirement::Inherited(_) | WitnessRetirement::Succeeded(_)
+        );
+        let counts = lineage.copy == CopyState::Consistent
+            && (has_heir || self.restraint == Default::default());
         lineage.current.into_iter().chain(lineage.ancestors).filter(|_| counts).collect()
     }
 

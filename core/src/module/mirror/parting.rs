@@ -4,13 +4,13 @@
 use std::time::Duration;
 
 use super::{
-    Mirror, MirrorAction, MirrorMode, MirrorPeer, MirrorSettings, SecondaryProgress,
-    edition::EditionWatch, retirement::WitnessRetirement,
+    Mirror, MirrorAction, MirrorMode, MirrorPeer, MirrorRecordPurpose, MirrorSettings,
+    SecondaryProgress, edition::EditionWatch, retirement::WitnessRetirement,
 };
 use crate::{
     effect::{VolumeRequest, WitnessChange},
     machine::Out,
-    module::decide::Decision,
+    module::{decide::Decision, record::RecordChange, runner::ModuleKind},
     mutant::{self, Mutant},
     quorum::{QuorumInput, WitnessTenure, policy::PolicyKind},
     status::{StateReason, WaitReason},
@@ -52,6 +52,13 @@ impl Mirror {
         if was_stable && !is_stable {
             self.retirement = WitnessRetirement::None;
             out.push(MirrorAction::Quorum(QuorumInput::Tenure(WitnessTenure::Leaving)));
+            // Only the leaving witness may know this, and its successor may be an older copy of it.
+            if matches!(self.mode, MirrorMode::Stopped | MirrorMode::Waiting(_))
+                && self.is_merely_old()
+                && !mutant::active(Mutant::LayoutTrustsOldRecord)
+            {
+                self.persist(vec![RecordChange::Outdated], MirrorRecordPurpose::Note, out);
+            }
         }
         self.restraint = restraint;
     }

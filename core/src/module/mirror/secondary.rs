@@ -51,7 +51,7 @@ impl Mirror {
         );
     }
 
-    fn is_merely_old(&self) -> bool {
+    pub(super) fn is_merely_old(&self) -> bool {
         let own = &self.runner.record_writer.durable().lineage;
         matches!(own.copy, CopyState::Consistent | CopyState::Outdated)
             && self.lineage().copy != CopyState::Inconsistent

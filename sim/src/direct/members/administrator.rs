@@ -115,6 +115,7 @@ impl DirectEngine<'_> {
         self.roster.machines.insert(copy, twin);
         self.machines[copy.index()].disk = self.machines[original.index()].disk.clone();
         self.machines[copy.index()].disk.power_cut();
+        self.machines[copy.index()].disk.revert();
         self.daemon_starts(copy);
         Some(())
     }
