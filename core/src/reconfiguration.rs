@@ -43,7 +43,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use self::voting::{AskedVote, EarlyParting, Proposal};
-pub use self::voting::{ChangeRefusal, WitnessService, missing_address, witness_reply};
+pub use self::voting::{ChangeRefusal, missing_address, witness_reply};
 use crate::{
     config::{
         cluster::ClusterConfig,

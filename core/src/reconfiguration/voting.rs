@@ -30,6 +30,9 @@ const VOTE_LIMIT: Duration = Duration::from_secs(5);
 const OBJECTION_LIMIT: Duration = Duration::from_secs(2);
 /// How long a witness that gets a new address may take to confirm that it is no copy.
 const IDENTITY_LIMIT: Duration = Duration::from_secs(1);
+/// A witness knows that it is the one in use for this long after a request for a lease. Nodes send
+/// one at least every 10 s, and only to the address in use.
+const SERVICE_MEMORY: Duration = Duration::from_secs(15);
 
 /// The reason why a membership change was not made. The cluster is unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -387,22 +390,13 @@ const fn confirmation(id: LayoutId) -> LayoutId {
     LayoutId { nonce: !id.nonce, ..id }
 }
 
-/// Whether a witness's process has received a request for a lease. Nodes send such requests only to
-/// the address in use, so a copy that was started at another address has received none.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum WitnessService {
-    #[default]
-    NeverAsked,
-    Asked,
-}
-
 /// Handles a node's message on the witness, which has no modules and so applies a layout at once.
 /// `current` is the witness's layout. `has_address` returns `None` for a host name.
 ///
 /// Returns the replies, and a layout that the witness must store and then use.
 pub fn witness_reply(
     current: &ClusterConfig,
-    service: WitnessService,
+    since_lease_request: Option<Duration>,
     message: ReconfigurationMessage,
     has_address: impl Fn(&str) -> Option<bool>,
 ) -> (Vec<ReconfigurationMessage>, Option<ClusterLayout>) {
@@ -417,7 +411,7 @@ pub fn witness_reply(
                     && layout.0.shares_member(current, NodeId::WITNESS)
             };
             let objection = new.filter(is_lost).map(missing_address);
-            let is_same_machine = service == WitnessService::Asked
+            let is_same_machine = since_lease_request.is_some_and(|it| it < SERVICE_MEMORY)
                 && new.is_some_and(|new| has_address(new) == Some(true))
                 || mutant::active(Mutant::LayoutTrustsCopiedWitness);
             let confirms = is_same_machine && old != new;

@@ -20,7 +20,7 @@ use havre_core::{
     ids::{ClusterId, LinkId, ModuleId, NodeId, OpId},
     machine::{Machine, Out, earliest},
     quorum::witness::{Witness, WitnessAction, WitnessInput},
-    reconfiguration::{WitnessService, witness_reply},
+    reconfiguration::witness_reply,
     time::Instant,
     wire::{
         frame::DatagramHeader,
@@ -122,7 +122,8 @@ struct WitnessProcess<N, O> {
     modules: BTreeMap<ClusterId, BTreeSet<ModuleId>>,
     /// The link and source address of each node's last datagram.
     addresses: BTreeMap<(ClusterId, NodeId), (LinkId, SocketAddr)>,
-    service: BTreeMap<ClusterId, WitnessService>,
+    /// When each cluster last sent a request for a lease.
+    asked_at: BTreeMap<ClusterId, Instant>,
     records: JoinSet<(OpId, bool)>,
     /// The write of a new layout, which yields the cluster. Only one runs at a time.
     layouts: JoinSet<ClusterId>,
@@ -154,7 +155,7 @@ pub async fn run<N: Net, O: WitnessOs>(
         clusters: clusters.collect(),
         modules,
         addresses: BTreeMap::new(),
-        service: BTreeMap::new(),
+        asked_at: BTreeMap::new(),
         records: JoinSet::new(),
         layouts: JoinSet::new(),
         out: Out::new(),
@@ -237,7 +238,7 @@ impl<N: Net, O: WitnessOs> WitnessProcess<N, O> {
                     }
                     _ => return,
                 };
-                self.service.insert(cluster, WitnessService::Asked);
+                self.asked_at.insert(cluster, now);
                 // Secondaries send `TEST` to learn whether the witness could grant a failover.
                 // Without a working disk it could not, so it does not reply. It still renews a
                 // primary's lease.
@@ -266,8 +267,8 @@ impl<N: Net, O: WitnessOs> WitnessProcess<N, O> {
             return;
         };
         let has_address = |address: &str| Some(UdpSocket::bind((literal(address)?, 0)).is_ok());
-        let service = self.service.get(&cluster).copied().unwrap_or_default();
-        let (replies, layout) = witness_reply(&current, service, message, has_address);
+        let unasked = self.asked_at.get(&cluster).map(|at| self.os.now().since(*at));
+        let (replies, layout) = witness_reply(&current, unasked, message, has_address);
         for reply in replies {
             self.send(cluster, from, &Message::Reconfiguration(reply));
         }

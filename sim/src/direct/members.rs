@@ -17,7 +17,7 @@ use havre_core::{
     },
     ids::{ModuleId, NodeId},
     module::ModuleSetup,
-    reconfiguration::{LayoutRecord, WitnessService},
+    reconfiguration::LayoutRecord,
     wire::message::Message,
 };
 
@@ -265,12 +265,13 @@ impl MachineRoster {
             id == NodeId::WITNESS && it.next_witness(of).is_some_and(|it| sender.is_in(it));
         (sender.is_in(&it.running) && is_expected || is_next).then(|| {
             self.at(host).has_heard_new_witness |= id == NodeId::WITNESS && from != HostId::W;
-            if matches!(of, Message::Witness { .. }) {
-                self.at(host).driver.service = WitnessService::Asked;
-            }
             self.at(host).driver.heard_at.insert((net, id), source);
             id
         })
+    }
+
+    pub(super) fn note_lease_request(&mut self, witness: HostId, now: SimTime) {
+        self.machines.entry(witness).and_modify(|it| it.driver.asked_at = Some(now));
     }
 
     pub(super) fn restore_addresses(&mut self) {

@@ -16,7 +16,7 @@ use havre_core::{
     node::NodeConfig,
     reconfiguration::{
         ChangeRefusal, LayoutRecord, NodeSurvey, Reconfiguration, ReconfigurationAction,
-        ReconfigurationInput, SurveyedModule, WitnessService,
+        ReconfigurationInput, SurveyedModule,
         arrival::{ReserveStanding, precopied_record},
         witness_reply,
     },
@@ -63,7 +63,8 @@ pub(super) struct ChangeDriver {
     pub(super) changes: Option<Reconfiguration>,
     /// The address from which each member was last heard on each network.
     pub(super) heard_at: BTreeMap<(u8, NodeId), String>,
-    pub(super) service: WitnessService,
+    /// When a witness last received a request for a lease.
+    pub(super) asked_at: Option<SimTime>,
     inputs: VecDeque<ReconfigurationInput>,
     store: RecordQueue<LayoutRecord>,
     /// Whether a record is being stored, or a change is being confirmed.
@@ -166,7 +167,12 @@ impl DirectEngine<'_> {
                 Some(only) => Some(only == address),
                 None => (!is_behind_nat).then_some(true),
             };
-            let (replies, layout) = witness_reply(&it.running, it.driver.service, message, has);
+            let (replies, layout) = witness_reply(
+                &it.running,
+                it.driver.asked_at.map(|at| self.now.since(at)),
+                message,
+                has,
+            );
             for reply in replies {
                 self.transmit(0, host, from, Message::Reconfiguration(reply));
             }
