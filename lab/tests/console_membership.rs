@@ -372,6 +372,7 @@ fn the_command_line_changes_addresses_networks_and_the_witness() {
         "set-address witness 10.77.0.62",
         "the witness objects: no network interface",
     );
+    refusal(&site, 1, "set-address witness mistyped.invalid", "no reply from the witness");
     // The witness loses its address before Havre is told.
     site.change_address(WITNESS, "flush");
     site.change_address(WITNESS, "add 10.77.0.62/24");

@@ -36,3 +36,11 @@ pub enum ReconfigurationMessage {
         wants_reply: bool,
     },
 }
+
+impl ReconfigurationMessage {
+    /// Returns whether a witness that moves must get this message only at its new address. It has
+    /// not confirmed that it has that address, so its vote must show that it can be reached there.
+    pub fn skips_old_witness_address(&self) -> bool {
+        matches!(self, Self::Propose { base, layout } if layout.id().revision > base.revision + 1)
+    }
+}

@@ -450,7 +450,10 @@ where
     fn send(&mut self, now: Instant, to: NodeId, route: Route, message: &Message) {
         trace!(%now, %to, ?route, ?message, "send");
         let mut places = self.peers.along(to, route);
-        if to == NodeId::WITNESS && matches!(message, Message::Reconfiguration(_)) {
+        if let (NodeId::WITNESS, Message::Reconfiguration(it)) = (to, message) {
+            if self.next_witness.is_some() && it.skips_old_witness_address() {
+                places.clear();
+            }
             // No other message may go there, because two machines must never grant leases.
             places.extend(self.net.next_witness().into_iter().map(|at| (PROBE_LINK, at)));
         } else if matches!(message, Message::Reconfiguration(_)) {

@@ -221,7 +221,9 @@ impl MachineRoster {
         let changes = sender.driver.changes.iter().filter(|_| is_about_change);
         let moved =
             changes.flat_map(|it| it.next_addresses(to)).find(|it| it.0.0 == u16::from(net));
-        let addresses = [address_of(&sender.running, net, to), further, moved.map(|it| it.1)];
+        let skips = matches!(of, Message::Reconfiguration(it) if it.skips_old_witness_address());
+        let present = address_of(&sender.running, net, to).filter(|_| next.is_none() || !skips);
+        let addresses = [present, further, moved.map(|it| it.1)];
         let is_reply = is_about_change && further.is_some();
         if sender.stray_address(net).is_some() && to != NodeId::WITNESS && !is_reply {
             return Vec::new();
