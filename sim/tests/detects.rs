@@ -34,7 +34,7 @@ pub(crate) const KNOWN: [(Mutant, u64); 28] = [
     (Mutant::ConsentBeforeDurable, 1_518),
     (Mutant::MemoryCountsAsDisk, 1_009),
     (Mutant::LabelIgnored, 1_170),
-    (Mutant::ConsistentTooEarly, 1_006),
+    (Mutant::ConsistentTooEarly, 1_050),
     (Mutant::FenceKeepsAddress, 1_028),
     (Mutant::BackingCountsFromHearing, 1_042),
     (Mutant::HealNotAnnounced, 1_003),

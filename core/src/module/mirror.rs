@@ -181,6 +181,8 @@ struct MirrorPeer {
     /// Since when heartbeats have been arriving, and when the last one did.
     alive_since: Instant,
     heard_at: Instant,
+    /// When this node sent the last heartbeat that the peer has acknowledged.
+    echoed_at: Instant,
     summary: Option<MirrorSummary>,
     shown: Option<(State, Phase)>,
     /// A claim (the peer's request to run alone) that the peer's heartbeats have not confirmed yet.

@@ -372,6 +372,7 @@ impl MirrorModule {
             let steps = self.send_to_quorum(now, input);
             self.route(now, steps, out);
         }
+        echo.inspect(|it| self.mirror.note_echo(it.sent));
         if let Some(echo) = echo.filter(|_| summary.backing) {
             let steps = self.send_to_quorum(now, quorum::QuorumInput::Backed(echo.sent));
             self.route(now, steps, out);

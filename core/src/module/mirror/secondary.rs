@@ -246,8 +246,14 @@ impl Mirror {
 
     /// Returns whether the primary's last heartbeat is recent. A resync first records the copy as
     /// inconsistent, which must not happen for a primary that has died and not yet timed out.
+    /// A primary that does not hear this node would drop it again after every resync.
     pub(super) fn is_primary_present(&self, now: Instant) -> bool {
         now <= self.peer.heard_at + self.settings.pulse * 2
+            && now <= self.peer.echoed_at + self.settings.timeout
+    }
+
+    pub const fn note_echo(&mut self, sent: Instant) {
+        self.peer.echoed_at = sent;
     }
 
     /// Handles the loss or failure of the replication stream on a secondary.
