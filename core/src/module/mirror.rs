@@ -183,6 +183,8 @@ struct MirrorPeer {
     heard_at: Instant,
     /// When this node sent the last heartbeat that the peer has acknowledged.
     echoed_at: Instant,
+    /// When a heartbeat last showed that at most one node serves.
+    unrivalled_at: Instant,
     summary: Option<MirrorSummary>,
     shown: Option<(State, Phase)>,
     /// A claim (the peer's request to run alone) that the peer's heartbeats have not confirmed yet.
@@ -546,6 +548,9 @@ impl Mirror {
         if self.peer.shown != Some(shown) {
             self.peer.shown = Some(shown);
             self.notify(EventKind::RemoteChanged { to: Some(shown) }, out);
+        }
+        if !(summary.serving && self.serving()) {
+            self.peer.unrivalled_at = now;
         }
         (self.peer.summary, self.peer.heard_at) = (Some(summary), now);
         self.search.lost_primary_in_sync = false;

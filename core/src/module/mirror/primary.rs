@@ -349,7 +349,7 @@ impl Mirror {
     }
 
     /// Resolves a split brain after a heartbeat has shown that the peer is also primary. Under the
-    /// policy `lease`, the node that lost the lease is already stopping.
+    /// policy `lease`, the node that lost the lease stops, unless each uses a copy of the witness.
     fn met_primary(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
         use crate::quorum::policy::PolicyKind;
         let Some(summary) = self.summary() else { return };
@@ -371,10 +371,10 @@ impl Mirror {
             Relation::LocalNewer => return,
             _ => {}
         }
-        if !summary.open
-            || self.settings.policy == PolicyKind::Lease
-            || self.runner.sequence.is_some()
-        {
+        // A lease of the same witness would have ended by then.
+        let may_lose_lease = self.settings.policy == PolicyKind::Lease
+            && now < self.peer.alive_since.max(self.peer.unrivalled_at) + self.settings.timeout * 2;
+        if !summary.open || may_lose_lease || self.runner.sequence.is_some() {
             return;
         }
         if stays(self.settings.node, local, self.settings.peer, &summary.lineage) {
