@@ -34,6 +34,7 @@
 pub mod arrival;
 mod transition;
 mod voting;
+mod witness;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -43,7 +44,8 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use self::voting::{AskedVote, EarlyParting, Proposal};
-pub use self::voting::{ChangeRefusal, missing_address, witness_reply};
+pub use self::voting::{ChangeRefusal, missing_address};
+pub use self::witness::ChangeWitness;
 use crate::{
     config::{
         cluster::ClusterConfig,
@@ -321,10 +323,12 @@ impl Reconfiguration {
         })
     }
 
-    /// Returns whether the newest layout has a witness that the layout in use lacks.
+    /// Returns whether the newest layout has a new witness, or one at a new address.
     fn gets_new_witness(&self) -> bool {
         let newest = &self.record.newest().0;
-        newest.witness.is_some() && !newest.shares_member(&self.running.0, NodeId::WITNESS)
+        newest.witness.is_some()
+            && (!newest.shares_member(&self.running.0, NodeId::WITNESS)
+                || newest.witness != self.running.0.witness)
     }
 
     /// Returns the last known progress of a member with the newest layout.
@@ -370,6 +374,7 @@ impl Reconfiguration {
     fn report_to_all(&mut self, now: Instant, out: &mut Out<ReconfigurationAction>) {
         let mut members = self.reachable(self.record.newest());
         members.extend(self.gets_new_witness().then_some(NodeId::WITNESS));
+        members.dedup();
         members.iter().for_each(|member| self.report(*member, true, out));
         let is_behind = |member: &NodeId| self.stage_of(*member) < LayoutStage::Applied;
         let is_urgent = self.is_changing() || members.iter().any(is_behind);

@@ -142,7 +142,11 @@ impl Reconfiguration {
         let would_use = |it: AffectedModule<'_>| {
             it.module.after.config.quorum == QuorumPolicy::Lease && !it.gets_new_peer
         };
+        // Another node has not waited for this one, and needs it to have the same layout.
+        let is_in_use = newest.0.readdresses_witness_of(&self.running.0)
+            && self.others.values().any(|it| *it >= LayoutStage::Parted);
         let must_wait = self.gets_new_witness()
+            && !is_in_use
             && self.stage_of(NodeId::WITNESS) == LayoutStage::Unknown
             && self.stage == LayoutStage::Unknown
             && !self.record.has_parted
@@ -151,7 +155,8 @@ impl Reconfiguration {
         must_wait.then(|| {
             format!(
                 "waiting for a reply of the new witness at {}, UDP port {}; nothing changes until \
-                 then. Check its address and firewall. If `havre setup` on that machine still \
+                 then. Check its firewall, and that the address leads to the same machine from \
+                 every node. If `havre setup` on that machine still \
                  shows a setup code, it has not joined: run `havre cluster set-witness` again",
                 witness.addr, witness.port
             )

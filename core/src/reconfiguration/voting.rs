@@ -7,7 +7,7 @@ use thiserror::Error;
 
 use super::{
     AwaitedResult, LayoutRecord, NodeSurvey, Reconfiguration, ReconfigurationAction,
-    transition::AffectedModule,
+    transition::AffectedModule, witness::confirmation,
 };
 use crate::{
     config::{
@@ -30,9 +30,6 @@ const VOTE_LIMIT: Duration = Duration::from_secs(5);
 const OBJECTION_LIMIT: Duration = Duration::from_secs(2);
 /// How long a witness that gets a new address may take to confirm that it is no copy.
 const IDENTITY_LIMIT: Duration = Duration::from_secs(1);
-/// A witness knows that it is the one in use for this long after a request for a lease. Nodes send
-/// one at least every 10 s, and only to the address in use.
-const SERVICE_MEMORY: Duration = Duration::from_secs(15);
 
 /// The reason why a membership change was not made. The cluster is unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -166,7 +163,11 @@ impl Reconfiguration {
     pub(super) fn pursue_proposal(&mut self, now: Instant, out: &mut Out<ReconfigurationAction>) {
         let is_late = |it: &mut Proposal| now >= it.begun + VOTE_LIMIT;
         if let Some(Proposal { asked, layout, missing, .. }) = self.proposal.take_if(is_late) {
-            let names: Vec<&str> = missing.iter().map(|member| name(&layout.0, *member)).collect();
+            let place = |member: &NodeId| match (*member, &layout.0.witness) {
+                (NodeId::WITNESS, Some(it)) => format!("the witness at {}", it.addr),
+                _ => name(&layout.0, *member).to_owned(),
+            };
+            let names = Vec::from_iter(missing.iter().map(place));
             let refusal = ChangeRefusal::Silent(names.join(", "));
             out.push(ReconfigurationAction::Decided(asked, Err(refusal)));
         }
@@ -382,51 +383,4 @@ pub fn missing_address(address: impl Display) -> String {
         "no network interface has the address {address}; add it first, and keep any previous \
          address until the change is complete"
     )
-}
-
-/// Returns the ID of the second vote, with which a witness confirms that it is no copy. Older
-/// releases neither send nor count it. The function is its own inverse.
-const fn confirmation(id: LayoutId) -> LayoutId {
-    LayoutId { nonce: !id.nonce, ..id }
-}
-
-/// Handles a node's message on the witness, which has no modules and so applies a layout at once.
-/// `current` is the witness's layout. `has_address` returns `None` for a host name.
-///
-/// Returns the replies, and a layout that the witness must store and then use.
-pub fn witness_reply(
-    current: &ClusterConfig,
-    since_lease_request: Option<Duration>,
-    message: ReconfigurationMessage,
-    has_address: impl Fn(&str) -> Option<bool>,
-) -> (Vec<ReconfigurationMessage>, Option<ClusterLayout>) {
-    match message {
-        ReconfigurationMessage::Propose { layout, .. } => {
-            let [old, new] = [current, &layout.0].map(|it| Some(&it.witness.as_ref()?.addr));
-            // Object only if the witness has its old address, because a witness behind NAT has
-            // neither the old nor the new address on an interface.
-            let is_lost = |new: &&String| {
-                old.is_some_and(|old| has_address(old) == Some(true))
-                    && has_address(new) == Some(false)
-                    && layout.0.shares_member(current, NodeId::WITNESS)
-            };
-            let objection = new.filter(is_lost).map(missing_address);
-            let is_same_machine = since_lease_request.is_some_and(|it| it < SERVICE_MEMORY)
-                && new.is_some_and(|new| has_address(new) == Some(true))
-                || mutant::active(Mutant::LayoutTrustsCopiedWitness);
-            let confirms = is_same_machine && old != new;
-            let ids = [layout.id()].into_iter().chain(confirms.then(|| confirmation(layout.id())));
-            let vote = |id| ReconfigurationMessage::Vote { id, objection: objection.clone() };
-            (ids.map(vote).collect(), None)
-        }
-        ReconfigurationMessage::Vote { .. } => (Vec::new(), None),
-        ReconfigurationMessage::Report { layout, .. } => {
-            let (id, stage) = (current.history.id, LayoutStage::Applied);
-            let layout =
-                layout.filter(|it| it.id() > id && it.0.shares_member(current, NodeId::WITNESS));
-            let reply =
-                ReconfigurationMessage::Report { id, stage, layout: None, wants_reply: false };
-            (vec![reply], layout.map(|layout| *layout))
-        }
-    }
 }

@@ -38,9 +38,9 @@ pub enum ReconfigurationMessage {
 }
 
 impl ReconfigurationMessage {
-    /// Returns whether a witness that moves must get this message only at its new address. It has
-    /// not confirmed that it has that address, so its vote must show that it can be reached there.
+    /// Returns whether a witness that moves must get this message only at its new address, so that
+    /// its reply shows that it can be reached there. Only the first proposal goes to both.
     pub fn skips_old_witness_address(&self) -> bool {
-        matches!(self, Self::Propose { base, layout } if layout.id().revision > base.revision + 1)
+        !matches!(self, Self::Propose { base, layout } if layout.id().revision == base.revision + 1)
     }
 }

@@ -20,7 +20,7 @@ use havre_core::{
     ids::{ClusterId, LinkId, ModuleId, NodeId, OpId},
     machine::{Machine, Out, earliest},
     quorum::witness::{Witness, WitnessAction, WitnessInput},
-    reconfiguration::witness_reply,
+    reconfiguration::ChangeWitness,
     time::Instant,
     wire::{
         frame::DatagramHeader,
@@ -122,8 +122,7 @@ struct WitnessProcess<N, O> {
     modules: BTreeMap<ClusterId, BTreeSet<ModuleId>>,
     /// The link and source address of each node's last datagram.
     addresses: BTreeMap<(ClusterId, NodeId), (LinkId, SocketAddr)>,
-    /// When each cluster last sent a request for a lease.
-    asked_at: BTreeMap<ClusterId, Instant>,
+    changes: BTreeMap<ClusterId, ChangeWitness>,
     records: JoinSet<(OpId, bool)>,
     /// The write of a new layout, which yields the cluster. Only one runs at a time.
     layouts: JoinSet<ClusterId>,
@@ -155,7 +154,7 @@ pub async fn run<N: Net, O: WitnessOs>(
         clusters: clusters.collect(),
         modules,
         addresses: BTreeMap::new(),
-        asked_at: BTreeMap::new(),
+        changes: BTreeMap::new(),
         records: JoinSet::new(),
         layouts: JoinSet::new(),
         out: Out::new(),
@@ -238,7 +237,7 @@ impl<N: Net, O: WitnessOs> WitnessProcess<N, O> {
                     }
                     _ => return,
                 };
-                self.asked_at.insert(cluster, now);
+                self.changes.entry(cluster).or_default().note_lease_request(now);
                 // Secondaries send `TEST` to learn whether the witness could grant a failover.
                 // Without a working disk it could not, so it does not reply. It still renews a
                 // primary's lease.
@@ -267,8 +266,8 @@ impl<N: Net, O: WitnessOs> WitnessProcess<N, O> {
             return;
         };
         let has_address = |address: &str| Some(UdpSocket::bind((literal(address)?, 0)).is_ok());
-        let unasked = self.asked_at.get(&cluster).map(|at| self.os.now().since(*at));
-        let (replies, layout) = witness_reply(&current, unasked, message, has_address);
+        let changes = self.changes.entry(cluster).or_default();
+        let (replies, layout) = changes.reply(self.os.now(), &current, from, message, has_address);
         for reply in replies {
             self.send(cluster, from, &Message::Reconfiguration(reply));
         }

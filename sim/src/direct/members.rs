@@ -18,6 +18,7 @@ use havre_core::{
     ids::{ModuleId, NodeId},
     module::ModuleSetup,
     reconfiguration::LayoutRecord,
+    time::Instant,
     wire::message::Message,
 };
 
@@ -272,8 +273,8 @@ impl MachineRoster {
         })
     }
 
-    pub(super) fn note_lease_request(&mut self, witness: HostId, now: SimTime) {
-        self.machines.entry(witness).and_modify(|it| it.driver.asked_at = Some(now));
+    pub(super) fn note_lease_request(&mut self, witness: HostId, now: Instant) {
+        self.machines.entry(witness).and_modify(|it| it.driver.witness.note_lease_request(now));
     }
 
     pub(super) fn restore_addresses(&mut self) {

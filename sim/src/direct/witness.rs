@@ -30,7 +30,7 @@ type WitnessActions = Out<WitnessAction<havre_core::ids::ModuleId>>;
 impl DirectEngine<'_> {
     pub(super) fn witness_receive(&mut self, host: HostId, from: NodeId, message: Message) {
         if let Message::Witness { module, request } = message {
-            self.roster.note_lease_request(host, self.now);
+            self.roster.note_lease_request(host, self.machines[host.index()].clock.local(self.now));
             self.witness_input(host, WitnessInput::Asked { key: module, from, request });
         }
     }

@@ -15,10 +15,9 @@ use havre_core::{
     module::ModuleSetup,
     node::NodeConfig,
     reconfiguration::{
-        ChangeRefusal, LayoutRecord, NodeSurvey, Reconfiguration, ReconfigurationAction,
-        ReconfigurationInput, SurveyedModule,
+        ChangeRefusal, ChangeWitness, LayoutRecord, NodeSurvey, Reconfiguration,
+        ReconfigurationAction, ReconfigurationInput, SurveyedModule,
         arrival::{ReserveStanding, precopied_record},
-        witness_reply,
     },
     wire::{message::Message, reconfiguration::ReconfigurationMessage},
 };
@@ -63,8 +62,7 @@ pub(super) struct ChangeDriver {
     pub(super) changes: Option<Reconfiguration>,
     /// The address from which each member was last heard on each network.
     pub(super) heard_at: BTreeMap<(u8, NodeId), String>,
-    /// When a witness last received a request for a lease.
-    pub(super) asked_at: Option<SimTime>,
+    pub(super) witness: ChangeWitness,
     inputs: VecDeque<ReconfigurationInput>,
     store: RecordQueue<LayoutRecord>,
     /// Whether a record is being stored, or a change is being confirmed.
@@ -156,6 +154,7 @@ impl DirectEngine<'_> {
         from: NodeId,
         message: ReconfigurationMessage,
     ) {
+        let now = self.machines[host.index()].clock.local(self.now);
         let (is_running, is_behind_nat) = (self.daemon_runs(host), self.seed.is_multiple_of(3));
         let it = self.roster.at(host);
         if it.id != NodeId::WITNESS {
@@ -167,12 +166,7 @@ impl DirectEngine<'_> {
                 Some(only) => Some(only == address),
                 None => (!is_behind_nat).then_some(true),
             };
-            let (replies, layout) = witness_reply(
-                &it.running,
-                it.driver.asked_at.map(|at| self.now.since(at)),
-                message,
-                has,
-            );
+            let (replies, layout) = it.driver.witness.reply(now, &it.running, from, message, has);
             for reply in replies {
                 self.transmit(0, host, from, Message::Reconfiguration(reply));
             }
