@@ -159,8 +159,9 @@ fn two_holders_of_a_lease_end_their_split_brain() {
           { when = "layout", heal = "all" },
           { cut = "a+w | b+n3" },
           { expect = "a runs, b runs", within = "15s" },
-          { after = "2s", heal = "all" },
-          { cut = "a | n3" },
+          # A full disk keeps a from storing the layout, so it stays with the original.
+          { after = "2s", disk = "a", fault = "state full" },
+          { heal = "all" },
           { expect = "a runs, b idle", within = "10s" },
           { after = "0s", end = true },
         ]
