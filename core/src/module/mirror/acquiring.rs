@@ -32,9 +32,9 @@ impl Mirror {
         self.runner.record_writer.durable().lineage.successor(self.settings.node, nonce, origin)
     }
 
-    /// Returns the history with which this node may correct the witness's record. A membership
-    /// change relies on that record as it is, unless the witness succeeds a retired one. It may
-    /// then be an old copy of that witness.
+    /// Returns the history with which this node may correct the witness's record. A mirror that
+    /// parts relies on that record as it is, unless the witness succeeds a retired one. It may then
+    /// be an old copy of that witness.
     pub(super) fn proven_history(&self) -> Vec<Generation> {
         let lineage = self.lineage();
         let has_heir = matches!(
@@ -42,7 +42,7 @@ impl Mirror {
             WitnessRetirement::Inherited(_) | WitnessRetirement::Succeeded(_)
         );
         let counts = lineage.copy == CopyState::Consistent
-            && (has_heir || self.restraint == Default::default());
+            && (has_heir || !(self.restraint.is_parted || self.restraint.may_witness_differ));
         lineage.current.into_iter().chain(lineage.ancestors).filter(|_| counts).collect()
     }
 
