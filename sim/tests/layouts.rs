@@ -148,29 +148,24 @@ fn the_secondary_takes_over_from_a_primary_that_cannot_store_the_layout() {
     }
 }
 
-/// The planted bug stands for any way in which the nodes come to use two copies of the witness.
 #[test]
 fn two_holders_of_a_lease_end_their_split_brain() {
     let text = r#"format = 1
         name = "each node holds the lease of another witness"
         timeline = [
-          { at = "5s", isolate = "w" },
-          { members = "b", do = "copy-witness" },
-          { when = "layout", heal = "all" },
+          { at = "5s", clone = "w" },
           { cut = "a+w | b+n3" },
           { expect = "a runs, b runs", within = "15s" },
-          # A full disk keeps a from storing the layout, so it stays with the original.
-          { after = "2s", disk = "a", fault = "state full" },
-          { heal = "all" },
+          { after = "2s", heal = "all" },
+          { cut = "a | n3" },
+          { cut = "b | w" },
           { expect = "a runs, b idle", within = "10s" },
           { after = "0s", end = true },
         ]
         nodes = { new_machines = 1 }"#;
     let plan = Scenario::parse("split.toml", text).expect("it is valid").plan;
-    mutant::select(Some(Mutant::LayoutTrustsCopiedWitness));
     let options = RunOptions { stop_at_violation: false, ..OPTIONS };
     let found = fuzz::perform(Engine::Direct, &plan, 1, options).violations;
-    mutant::select(None);
     assert!(
         !found.is_empty() && found.iter().all(|it| it.property != Property::Expected),
         "{found:?}"

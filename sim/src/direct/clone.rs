@@ -1,6 +1,6 @@
 //! Clones a node's machine, as a hypervisor does.
 //!
-//! Only the turmoil engine runs the clone. The direct engine simulates neither message
+//! Only the turmoil engine runs a node's clone. The direct engine simulates neither message
 //! authentication nor sender addresses, so its nodes could not distinguish a clone from the
 //! original.
 
@@ -13,7 +13,7 @@ use crate::{
 };
 
 impl DirectEngine<'_> {
-    /// Boots a copy of a node's disk on a new machine. Returns `false` if the host is the witness.
+    /// Boots a copy of a node's disk on a new machine. The witness needs an unused machine.
     pub(super) fn clone_machine(
         &mut self,
         host: HostId,
@@ -21,7 +21,7 @@ impl DirectEngine<'_> {
         span: Option<Duration>,
     ) -> bool {
         if self.roster.is_witness(host) {
-            return false;
+            return self.copy_witness(host, None).is_some();
         }
         let machine = &mut self.machines[host.index()];
         let (config, _) = boot::daemon_config(self.plan, host, machine.is_outsider);

@@ -95,7 +95,7 @@ impl DirectEngine<'_> {
             let has_moved = step == MembersStep::MoveWitness;
             self.roster.at(witness).only_address = has_moved.then(|| address.clone());
             if step == MembersStep::CopyWitness {
-                self.copy_witness(witness, address)?;
+                self.copy_witness(witness, Some(address))?;
             }
         }
         if let LayoutEdit::SetAddress { node, address, .. } = &edit
@@ -108,9 +108,14 @@ impl DirectEngine<'_> {
         self.propose(host, &edit, &also_removed)
     }
 
-    fn copy_witness(&mut self, original: HostId, address: &str) -> Option<()> {
+    /// Without an `address`, the copy answers wherever the original does.
+    pub(in crate::direct) fn copy_witness(
+        &mut self,
+        original: HostId,
+        address: Option<&str>,
+    ) -> Option<()> {
         let (copy, it) = (self.unused_machine()?, self.roster.at(original));
-        let twin = JoinedMachine { only_address: Some(address.to_owned()), ..it.clone() };
+        let twin = JoinedMachine { only_address: address.map(str::to_owned), ..it.clone() };
         it.only_address = it.running.witness.as_ref().map(|it| it.addr.clone());
         self.roster.machines.insert(copy, twin);
         self.machines[copy.index()].disk = self.machines[original.index()].disk.clone();
