@@ -43,6 +43,8 @@ pub(super) const RESYNC_STALL: Duration = Duration::from_secs(30);
 /// A restarted resync first repeats earlier work. For this long after a restart, only progress
 /// beyond all earlier attempts counts.
 const RESYNC_RESTART: Duration = Duration::from_secs(5);
+/// Less progress than this may be new writes of the application that only fill the send buffer.
+const RESYNC_STEP_BYTES_MIN: u64 = 1 << 20;
 
 /// A request that will be sent to the quorum when new probes of the disks have succeeded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -353,10 +355,11 @@ impl Mirror {
 
     /// Records the progress of a resync.
     pub(super) fn resync_advanced(&mut self, now: Instant, progress: ResyncProgress) {
-        let moved = self.progress.is_none_or(|before| before.bytes_done != progress.bytes_done);
+        let continues =
+            self.progress.is_some_and(|before| before.bytes_done != progress.bytes_done)
+                && progress.elapsed > RESYNC_RESTART;
         if let Some(watch) = &mut self.resync_watch
-            && moved
-            && (progress.bytes_done > watch.bytes_done_max || progress.elapsed > RESYNC_RESTART)
+            && (continues || progress.bytes_done >= watch.bytes_done_max + RESYNC_STEP_BYTES_MIN)
         {
             let bytes_done_max = watch.bytes_done_max.max(progress.bytes_done);
             *watch = ResyncWatch { advanced_at: now, bytes_done_max };
