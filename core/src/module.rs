@@ -28,7 +28,9 @@ use crate::{
     rng::Rng,
     status::{ModuleStatus, Phase, State},
     time::Instant,
-    wire::message::{Claim, ClaimDecision, FarmSummary, MirrorSummary, WitnessReply},
+    wire::message::{
+        Claim, ClaimDecision, FarmSummary, MirrorSummary, WitnessReply, WitnessSighting,
+    },
 };
 
 pub use crate::effect::ModuleSetup;
@@ -326,9 +328,9 @@ impl Module {
     }
 
     /// Tells a mirror whether the witness responds to this node.
-    pub fn note_reach(&mut self, witness: bool) {
+    pub fn note_reach(&mut self, witness: bool, sighting: Option<WitnessSighting>) {
         if let MirrorOrFarm::Mirror(pair) = &mut self.kind {
-            pair.note_reach(witness);
+            pair.note_reach(witness, sighting);
         }
     }
 

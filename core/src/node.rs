@@ -28,7 +28,7 @@ use crate::{
         self, Module, ModuleSetup, ModuleStart, Promises, record::CommandNumbers,
         watch::ModuleChecksInput,
     },
-    quorum::monitor::WitnessMonitor,
+    quorum::{monitor::WitnessMonitor, twins::WitnessTwins},
     rng::Rng,
     status::{NodeStatus, Phase, RefusalCode, State},
     time::Instant,
@@ -65,6 +65,7 @@ pub struct Node {
     incarnation: Incarnation,
     /// The monitor of the witness, or `None` if no module has needed a witness yet.
     witness: Option<WitnessMonitor>,
+    twins: WitnessTwins,
     /// The promises that were made to peers for modules that have since been removed.
     promises: BTreeMap<ModuleId, Promises>,
     /// The conflicts that have already been reported in a warning. In each conflict, another node
@@ -94,6 +95,7 @@ impl Node {
             boots: BTreeMap::new(),
             incarnation: Incarnation(0),
             witness: None,
+            twins: WitnessTwins::default(),
             promises: BTreeMap::new(),
             reported_duplicates: BTreeSet::new(),
             summaries: Vec::new(),
@@ -110,7 +112,7 @@ impl Node {
             witness: self.witness_answers(),
             protocol: PROTOCOL,
             // The code that receives datagrams fills in this field.
-            problems: Vec::new(),
+            problems: Vec::from_iter(self.witness_problem()),
         }
     }
 
@@ -188,7 +190,9 @@ impl Node {
                 (module, module::ModuleInput::ClaimAnswered { nonce, verdict })
             }
             Message::WitnessReply { module, reply } if from == NodeId::WITNESS => {
-                self.witness_heard(now, out);
+                if !self.witness_heard(now, module, &reply.verdict, out) {
+                    return;
+                }
                 (module, module::ModuleInput::WitnessAnswered(reply))
             }
             // A data node does not act as a witness. It also ignores a witness reply that does not
@@ -228,6 +232,12 @@ impl Node {
                     out.push(duplicate_number_warning(*id, self.config.cluster.name_of(from)));
                 }
                 continue;
+            }
+            // During a membership change, the nodes may rightly use different witnesses.
+            let signature = self.config.modules.get(id).map(|it| it.signature);
+            let comparable = summary.as_ref().filter(|it| Some(it.signature) == signature);
+            if let Some(seen) = comparable.and_then(|it| it.fitness?.witness) {
+                self.twins.note_peer(from, seen);
             }
             module.handle(now, module::ModuleInput::Heard { link, heard, summary }, out);
         }
@@ -392,7 +402,7 @@ impl Node {
         self.update_neighbours(now, out);
         self.poll_witness(now, out);
         let answers = self.witness_answers() == Some(true);
-        self.modules.values_mut().for_each(|module| module.note_reach(answers));
+        self.modules.values_mut().for_each(|module| module.note_reach(answers, self.twins.own()));
         self.send_heartbeats(now, out);
     }
 

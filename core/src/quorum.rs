@@ -34,6 +34,7 @@ pub mod lease;
 pub mod monitor;
 pub mod policy;
 mod succession;
+pub mod twins;
 mod vocabulary;
 pub mod witness;
 

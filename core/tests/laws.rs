@@ -188,6 +188,7 @@ fn summary() -> impl Strategy<Value = MirrorSummary> {
                 can_start: b[0],
                 has_room: b[1],
                 reaches_witness: b[2],
+                witness: None,
                 clients: Default::default(),
             }),
         }

@@ -19,7 +19,10 @@ use crate::{
 /// Performs one run. A panic in the code under test is reported as a violation.
 pub fn perform(engine: Engine, plan: &RunPlan, seed: u64, options: RunOptions) -> RunReport {
     // The direct engine cannot run a clone, which a scenario file relies on.
-    let is_clone = |step: &PlanStep| matches!(step.action, PlanAction::Clone { who, .. } if who != Selector::Host(HostId::W));
+    let is_clone = |step: &PlanStep| match step.action {
+        PlanAction::Clone { who, .. } => who != Selector::Host(HostId::W),
+        _ => false,
+    };
     let needs_turmoil = plan.every_fault_must_hit && plan.steps.iter().any(is_clone);
     let run = match if needs_turmoil { Engine::Turmoil } else { engine } {
         Engine::Direct => direct::run,

@@ -25,7 +25,7 @@ use crate::{
     rng::Rng,
     status::{ModuleStatus, Phase, State},
     time::Instant,
-    wire::message::{ClientReach, Message, MirrorSummary},
+    wire::message::{ClientReach, Message, MirrorSummary, WitnessSighting},
 };
 
 /// The maximum number of outputs that one input may cause. Exceeding it indicates a bug in Havre.
@@ -220,10 +220,10 @@ impl MirrorModule {
     }
 
     /// Updates what the mirror knows of the networks.
-    pub fn note_reach(&mut self, witness: bool) {
+    pub fn note_reach(&mut self, witness: bool, sighting: Option<WitnessSighting>) {
         let all_links = self.link_names.iter().all(|(link, _)| self.membership.link_up(*link));
         let witness = witness && self.asks_witness();
-        self.mirror.set_reach(mirror::NetworkReach { witness, all_links });
+        self.mirror.set_reach(mirror::NetworkReach { witness, sighting, all_links });
     }
 
     pub fn note_client_reach(&mut self, now: Instant, reach: ClientReach) {

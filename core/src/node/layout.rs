@@ -92,7 +92,7 @@ impl Node {
             self.restraint.parted.remove(&id);
             self.config.modules.insert(id, setup);
         }
-        self.config.cluster = cluster;
+        (self.config.cluster, self.twins) = (cluster, Default::default());
         self.adjust_pulses(now);
         self.start_farm_sessions(now);
         Answer::Accepted

@@ -5,19 +5,24 @@ use super::Node;
 use crate::{
     effect::{Effect, Route},
     event::{Event, EventKind},
-    ids::NodeId,
+    ids::{ModuleId, NodeId},
     machine::{Machine, Out},
     module::Module,
     quorum::monitor::{NO_MODULE, WitnessMonitor, WitnessMonitorAction, WitnessMonitorInput},
-    status::{Arbiter, ModuleStatus},
+    status::{Arbiter, ModuleStatus, State},
     time::Instant,
-    wire::message::Message,
+    wire::message::{Message, WitnessAnswer},
 };
+
+const TWINS: &str = "the nodes reach two different copies of the witness, so neither grants a \
+    failover; switch the copy off, and make the witness's name lead to the original on every node";
 
 impl Node {
     /// Returns whether the witness responds, or `None` if no module depends on a witness.
     pub(super) fn witness_answers(&self) -> Option<bool> {
-        self.asks_witness().then(|| self.witness.as_ref().is_some_and(WitnessMonitor::answers))
+        self.asks_witness().then(|| {
+            self.witness.as_ref().is_some_and(WitnessMonitor::answers) && !self.twins.are_proven()
+        })
     }
 
     pub(super) fn status_of(&self, module: &Module, now: Instant) -> ModuleStatus {
@@ -37,12 +42,35 @@ impl Node {
         self.modules.values().any(Module::asks_witness)
     }
 
-    pub(super) fn witness_heard(&mut self, now: Instant, out: &mut Out<Effect>) {
+    /// Returns whether the reply counts. Beside a second witness, only a primary uses its own.
+    pub(super) fn witness_heard(
+        &mut self,
+        now: Instant,
+        module: ModuleId,
+        answer: &WitnessAnswer,
+        out: &mut Out<Effect>,
+    ) -> bool {
+        if let (NO_MODULE, WitnessAnswer::RefusedEpoch { epoch }) = (module, answer) {
+            let was_proven = self.twins.are_proven();
+            self.twins.note_reply(epoch.0 as u32);
+            if self.twins.are_proven() && !was_proven {
+                out.push(Effect::Notify(Event {
+                    module: None,
+                    kind: EventKind::Failure(TWINS.to_owned()),
+                }));
+            }
+        }
         let mut actions = Out::new();
         if let Some(monitor) = &mut self.witness {
             monitor.handle(now, WitnessMonitorInput::Answered, &mut actions);
         }
         push_effects(actions, out);
+        !self.twins.are_proven()
+            || matches!(self.shown(module), Some((State::Prim | State::Alone, _)))
+    }
+
+    pub(super) fn witness_problem(&self) -> Option<String> {
+        self.twins.are_proven().then(|| TWINS.to_owned())
     }
 
     /// Sends a status request to the witness if one is due.
@@ -54,6 +82,9 @@ impl Node {
         }
         let incarnation = self.incarnation;
         let monitor = self.witness.get_or_insert_with(|| WitnessMonitor::new(incarnation, now));
+        if self.twins.are_suspected() {
+            monitor.handle(now, WitnessMonitorInput::Doubted, &mut Out::new());
+        }
         if monitor.deadline().is_some_and(|at| now >= at) {
             let mut actions = Out::new();
             monitor.handle_timeout(now, &mut actions);

@@ -28,6 +28,8 @@ const TRIES: u32 = 3;
 pub enum WitnessMonitorInput {
     /// The witness replied to a request of any kind.
     Answered,
+    /// Test requests are needed although the witness replies to others.
+    Doubted,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -48,11 +50,12 @@ pub struct WitnessMonitor {
     answers: Option<bool>,
     unanswered: u32,
     next: Instant,
+    asked_at: Instant,
 }
 
 impl WitnessMonitor {
     pub fn new(incarnation: Incarnation, now: Instant) -> Self {
-        Self { incarnation, nonce: 0, answers: None, unanswered: 0, next: now }
+        Self { incarnation, nonce: 0, answers: None, unanswered: 0, next: now, asked_at: now }
     }
 
     pub fn answers(&self) -> bool {
@@ -70,7 +73,12 @@ impl Machine for WitnessMonitor {
         input: WitnessMonitorInput,
         out: &mut Out<WitnessMonitorAction>,
     ) {
-        let WitnessMonitorInput::Answered = input;
+        if input == WitnessMonitorInput::Doubted {
+            if self.unanswered == 0 {
+                self.next = self.next.min(now.max(self.asked_at + WAIT_LIMIT));
+            }
+            return;
+        }
         self.unanswered = 0;
         self.next = now + PERIOD;
         if self.answers.replace(true) == Some(false) {
@@ -87,7 +95,7 @@ impl Machine for WitnessMonitor {
         }
         self.unanswered = (self.unanswered + 1).min(TRIES + 1);
         self.next = now + if self.unanswered > TRIES { PERIOD } else { WAIT_LIMIT };
-        self.nonce += 1;
+        (self.nonce, self.asked_at) = (self.nonce + 1, now);
         out.push(WitnessMonitorAction::Ask(WitnessRequest {
             nonce: self.nonce,
             incarnation: self.incarnation,

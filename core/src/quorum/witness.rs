@@ -144,7 +144,13 @@ impl<K: Ord + Clone> Witness<K> {
         }
         let nonce = request.nonce;
         entry.note(now, started, from, &request.verb);
-        match entry.judge(now, started, from, &request.verb) {
+        let judgement = match request.verb == WitnessVerb::TEST {
+            true => {
+                Judgement::Answer(WitnessAnswer::RefusedEpoch { epoch: Epoch(started.as_nanos()) })
+            }
+            false => entry.judge(now, started, from, &request.verb),
+        };
+        match judgement {
             Judgement::Answer(verdict) => {
                 out.push(WitnessAction::Reply {
                     key,

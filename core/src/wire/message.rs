@@ -183,6 +183,16 @@ pub struct ServingFitness {
     pub has_room: bool,
     pub reaches_witness: bool,
     pub clients: ClientReach,
+    pub witness: Option<WitnessSighting>,
+}
+
+/// Which process of the witness replies to a node. See `quorum/twins.rs`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WitnessSighting {
+    /// An arbitrary number, which is 0 for every older release.
+    pub run: u32,
+    /// Counts that process's replies while a peer reports another one. It wraps around.
+    pub replies: u8,
 }
 
 /// A request for the peer's consent to begin a new generation. A generation is a period during
@@ -275,7 +285,7 @@ pub enum WitnessVerb {
 
 impl WitnessVerb {
     /// A request that only tests whether the witness replies. It has no effect, because no node
-    /// ever holds epoch 0.
+    /// ever holds epoch 0. The epoch in the refusal identifies the witness's process.
     pub const TEST: Self = Self::Renew { lease_ms: 0, epoch: Epoch(0) };
 }
 

@@ -16,7 +16,7 @@ use crate::{
     module::{procedure::StopGoal, runner::ModuleKind},
     status::{ClientSilence, Phase, State},
     time::Instant,
-    wire::message::{ClientReach, ServingFitness},
+    wire::message::{ClientReach, ServingFitness, WitnessSighting},
 };
 
 /// How long a handicap must last. If it hits both nodes, the secondary notices it within this time:
@@ -30,6 +30,7 @@ pub(super) const DOUBTFUL_DELAY: Duration = Duration::from_mins(5);
 #[derive(Debug, Clone, Copy, Default, serde::Serialize, serde::Deserialize)]
 pub struct NetworkReach {
     pub witness: bool,
+    pub sighting: Option<WitnessSighting>,
     /// Whether the peer's heartbeats arrive on every network.
     pub all_links: bool,
 }
@@ -81,6 +82,7 @@ impl Mirror {
                 && self.application_obstacle().is_none(),
             has_room: self.storage.lack_of_room().is_none(),
             reaches_witness: self.reach.witness,
+            witness: self.reach.sighting,
             clients: self.clients.own,
         }
     }
