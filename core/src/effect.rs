@@ -145,7 +145,7 @@ pub struct ModuleRecord {
     pub unfinished: UnfinishedWork,
 }
 
-/// The work that a former primary must still do, even after a restart.
+/// The work that a node must still do, even after a restart.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnfinishedWork {
     /// Whether `stop_prim` has yet to succeed. If so, a container or a virtual machine may still be
@@ -154,6 +154,9 @@ pub struct UnfinishedWork {
     /// Whether a failback is pending. An abandoned start may have changed the data, so the peer
     /// must be resynchronised from this node.
     pub failback: bool,
+    /// The peer and the witness's process that this node must agree with before it takes a lease.
+    #[serde(default)]
+    pub other_witness: Option<(NodeId, u32)>,
 }
 
 /// The failures that occurred when this node last became primary. They are stored because a restart
@@ -192,7 +195,7 @@ impl ModuleRecord {
             editions: Editions { own: 0, peer: 0 },
             application: ApplicationCondition::Started,
             takeover_failure: TakeoverFailure { script: None, data_path: None },
-            unfinished: UnfinishedWork { stop: false, failback: false },
+            unfinished: UnfinishedWork { stop: false, failback: false, other_witness: None },
         }
     }
 }

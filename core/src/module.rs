@@ -25,12 +25,11 @@ use crate::{
     ids::{Incarnation, LinkId, ModuleId, NodeId, OpId, RequestId},
     machine::{Machine, Out, earliest},
     membership::link::HeartbeatOutcome,
+    quorum::twins::WitnessTwins,
     rng::Rng,
     status::{ModuleStatus, Phase, State},
     time::Instant,
-    wire::message::{
-        Claim, ClaimDecision, FarmSummary, MirrorSummary, WitnessReply, WitnessSighting,
-    },
+    wire::message::{Claim, ClaimDecision, FarmSummary, MirrorSummary, WitnessReply},
 };
 
 pub use crate::effect::ModuleSetup;
@@ -328,9 +327,9 @@ impl Module {
     }
 
     /// Tells a mirror whether the witness responds to this node.
-    pub fn note_reach(&mut self, witness: bool, sighting: Option<WitnessSighting>) {
+    pub fn note_reach(&mut self, witness: bool, twins: &WitnessTwins) {
         if let MirrorOrFarm::Mirror(pair) = &mut self.kind {
-            pair.note_reach(witness, sighting);
+            pair.note_reach(witness, twins);
         }
     }
 

@@ -402,7 +402,7 @@ impl Node {
         self.update_neighbours(now, out);
         self.poll_witness(now, out);
         let answers = self.witness_answers() == Some(true);
-        self.modules.values_mut().for_each(|module| module.note_reach(answers, self.twins.own()));
+        self.modules.values_mut().for_each(|module| module.note_reach(answers, &self.twins));
         self.send_heartbeats(now, out);
     }
 

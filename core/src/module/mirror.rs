@@ -301,6 +301,7 @@ const SWAP_LIMIT: Duration = Duration::from_secs(20);
 impl Mirror {
     pub fn new(settings: MirrorSettings, beginning: &ModuleStart, rng: Rng, now: Instant) -> Self {
         let record_writer = RecordWriter::new(settings.module, beginning.saved.record.clone());
+        let other_witness = beginning.saved.record.unfinished.other_witness;
         let ops = CommandNumbers::new(settings.module, beginning.last_number);
         Self {
             mode: MirrorMode::Fencing { from: State::Stop },
@@ -353,7 +354,7 @@ impl Mirror {
             restraint: MirrorRestraint::default(),
             retirement: WitnessRetirement::None,
             relinking: Relinking::None,
-            reach: NetworkReach::default(),
+            reach: NetworkReach { other_witness, ..NetworkReach::default() },
             clients: ReachComparison::default(),
             handicapped_since: None,
             idle_until: None,

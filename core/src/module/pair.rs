@@ -21,11 +21,11 @@ use crate::{
         mirror::{self, Mirror},
         watch::{CheckedModule, ChecksRequest, LINKS_MAX, ModuleFacts},
     },
-    quorum::{self, Quorum, policy},
+    quorum::{self, Quorum, policy, twins::WitnessTwins},
     rng::Rng,
     status::{ModuleStatus, Phase, State},
     time::Instant,
-    wire::message::{ClientReach, Message, MirrorSummary, WitnessSighting},
+    wire::message::{ClientReach, Message, MirrorSummary},
 };
 
 /// The maximum number of outputs that one input may cause. Exceeding it indicates a bug in Havre.
@@ -220,10 +220,11 @@ impl MirrorModule {
     }
 
     /// Updates what the mirror knows of the networks.
-    pub fn note_reach(&mut self, witness: bool, sighting: Option<WitnessSighting>) {
+    pub fn note_reach(&mut self, witness: bool, twins: &WitnessTwins) {
         let all_links = self.link_names.iter().all(|(link, _)| self.membership.link_up(*link));
         let witness = witness && self.asks_witness();
-        self.mirror.set_reach(mirror::NetworkReach { witness, sighting, all_links });
+        let (sighting, other_witness) = (twins.own(), twins.rival());
+        self.mirror.set_reach(mirror::NetworkReach { witness, other_witness, sighting, all_links });
     }
 
     pub fn note_client_reach(&mut self, now: Instant, reach: ClientReach) {

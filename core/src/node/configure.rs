@@ -154,6 +154,7 @@ impl Node {
 
     /// Creates the state machine of a configured module.
     pub(super) fn make(&mut self, now: Instant, id: ModuleId, beginning: &ModuleStart) -> Module {
+        beginning.saved.record.unfinished.other_witness.inspect(|it| self.twins.recall(*it));
         let rng = self.rng.split(u64::from(id.0));
         let setup = self.config.modules.get(&id).expect("only configured modules are made");
 

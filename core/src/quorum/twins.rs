@@ -3,7 +3,7 @@
 //!
 //! The nodes tell each other which process replies to them. After a restart of the witness they
 //! disagree too, so both ask again. Only a process that replies before and after another one proves
-//! that there are two.
+//! that there are two. That proof is stored, and holds until the nodes name the same process.
 
 use std::collections::BTreeMap;
 
@@ -17,6 +17,12 @@ struct Disagreement {
     first: WitnessSighting,
     /// The replies to this node since the peer's witness was shown to be alive.
     own_replies: Option<u8>,
+}
+
+impl Disagreement {
+    fn is_proven(&self) -> bool {
+        self.own_replies >= Some(REPLIES_MIN)
+    }
 }
 
 #[derive(Debug, Clone, Default, serde::Serialize, serde::Deserialize)]
@@ -35,12 +41,23 @@ impl WitnessTwins {
     }
 
     pub fn are_proven(&self) -> bool {
-        self.peers.values().any(|it| it.own_replies >= Some(REPLIES_MIN))
+        self.rival().is_some()
+    }
+
+    /// Returns a peer that certainly uses another witness, and that witness's process.
+    pub fn rival(&self) -> Option<(NodeId, u32)> {
+        self.peers.iter().find(|(_, it)| it.is_proven()).map(|(peer, it)| (*peer, it.first.run))
+    }
+
+    pub fn recall(&mut self, (peer, run): (NodeId, u32)) {
+        let first = WitnessSighting { run, replies: 0 };
+        self.peers.insert(peer, Disagreement { first, own_replies: Some(REPLIES_MIN) });
     }
 
     pub fn note_reply(&mut self, run: u32) {
         let Some(own) = self.own.as_mut().filter(|it| it.run == run) else {
-            *self = Self { own: Some(WitnessSighting { run, replies: 0 }), ..Self::default() };
+            self.own = Some(WitnessSighting { run, replies: 0 });
+            self.peers.retain(|_, it| it.is_proven() && it.first.run != run);
             return;
         };
         own.replies = own.replies.wrapping_add(u8::from(!self.peers.is_empty()));
@@ -50,7 +67,8 @@ impl WitnessTwins {
     }
 
     pub fn note_peer(&mut self, peer: NodeId, seen: WitnessSighting) {
-        let known = self.peers.remove(&peer).filter(|it| it.first.run == seen.run);
+        let known =
+            self.peers.remove(&peer).filter(|it| it.first.run == seen.run || it.is_proven());
         if self.own.is_none_or(|own| own.run != seen.run) {
             let mut it = known.unwrap_or(Disagreement { first: seen, own_replies: None });
             if seen.replies.wrapping_sub(it.first.replies).cast_signed()
@@ -58,6 +76,7 @@ impl WitnessTwins {
             {
                 it.own_replies.get_or_insert(0);
             }
+            it.first.run = seen.run;
             self.peers.insert(peer, it);
         }
     }

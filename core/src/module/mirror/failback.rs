@@ -313,8 +313,11 @@ impl Mirror {
             self.takeover_failure.script = self.runner.start_failed.map(str::to_owned);
             self.after_failure = FailureSequel::Nothing;
         }
-        let unfinished =
-            UnfinishedWork { stop: self.has_leftovers(), failback: self.starts_for_failback() };
+        let unfinished = UnfinishedWork {
+            stop: self.has_leftovers(),
+            failback: self.starts_for_failback(),
+            other_witness: self.reach.other_witness,
+        };
         if self.runner.record_writer.remind(&self.takeover_failure, unfinished) {
             self.persist(Vec::new(), MirrorRecordPurpose::Application, out);
         }

@@ -12,6 +12,7 @@ use super::{
 };
 use crate::{
     event::{Actor, Cause, EventKind, ModuleAction},
+    ids::NodeId,
     machine::Out,
     module::{procedure::StopGoal, runner::ModuleKind},
     status::{ClientSilence, Phase, State},
@@ -30,6 +31,7 @@ pub(super) const DOUBTFUL_DELAY: Duration = Duration::from_mins(5);
 #[derive(Debug, Clone, Copy, Default, serde::Serialize, serde::Deserialize)]
 pub struct NetworkReach {
     pub witness: bool,
+    pub other_witness: Option<(NodeId, u32)>,
     pub sighting: Option<WitnessSighting>,
     /// Whether the peer's heartbeats arrive on every network.
     pub all_links: bool,
