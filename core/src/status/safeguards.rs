@@ -72,6 +72,9 @@ pub struct MirrorSafeguards {
     /// Describes a module that this one needs, and that would not take over on this node.
     #[serde(default)]
     pub dependency_problem: Option<String>,
+    /// Says why a witness that responds cannot be used.
+    #[serde(default)]
+    pub witness_problem: Option<String>,
     /// The problem that this node has detected in its disks or in replication, if any.
     #[serde(default)]
     pub impediment: Option<super::Impediment>,

@@ -244,6 +244,11 @@ fn catching_up(
 /// Returns a cause if the module needs the witness and a node cannot reach it. Both nodes must
 /// reach the witness, because either node could be the survivor of a failure.
 fn silent_witness(pair: [&Member<'_>; 2]) -> Option<VerdictCause> {
+    for member in pair {
+        if let Some(problem) = member.safeguards().and_then(|it| it.witness_problem.clone()) {
+            return Some(VerdictCause::Trouble { node: member.name(), problem });
+        }
+    }
     let safeguards = pair.iter().find_map(|member| member.safeguards());
     let needed = safeguards.is_none_or(|known| known.arbiter == Arbiter::Witness)
         && !mutant::active(Mutant::VerdictIgnoresWitness);

@@ -228,6 +228,7 @@ impl Mirror {
             address_problem: self.no_address.clone().or_else(|| self.clients.problem()),
             // The module's checks fill in this field.
             dependency_problem: None,
+            witness_problem: None,
             impediment: self.impediment(now),
             writes_fail: self.application
                 && self.storage.lack_of_room().is_some()
