@@ -41,6 +41,8 @@ on("DOMContentLoaded", () => {
       const changed = one("#content", page) && !one("#missing") !== !one("#missing", page);
       if (changed && !answered) return location.reload();
       if (ended || !one("#content", page)) return;
+      // Forms are outside the regions, so a form that has become available needs a reload.
+      if (one("#no-form") && !one("#no-form", page)) return location.reload();
       showTimes(page);
       for (const region of all("[data-region]")) replace(region, page.getElementById(region.id));
       document.title = page.title;

@@ -155,16 +155,16 @@ fn a_split_brain_is_never_green_and_ends_with_the_chosen_data() {
         shell(pair, node, &format!("nft '{chain}; {rule}'"));
     }
     let split = |file: &str| {
-        page.wait_for_verdict("protected");
         drop_packets(pair, Some("meta l4proto udp"));
-        page.wait_for_verdict("runs_twice");
         wait_for_verdict_field(pair, 1, "/protection", "runs_twice");
         for node in [0, 1] {
             pair.wait_for(node, State::Alone, LIMIT).expect("it serves");
             shell(pair, node, &format!("echo {node} > '{}/{file}'", site.path("data").display()));
         }
     };
+    page.wait_for_verdict("protected");
     split("<b>first");
+    page.wait_for_verdict("runs_twice");
     page.inspect("1-overview-runs-twice");
     assert!(!page.text().contains("Data up to date"));
     open_choice(&page, pair, 0, "diverged");
@@ -178,8 +178,10 @@ fn a_split_brain_is_never_green_and_ends_with_the_chosen_data() {
     drop_packets(pair, None);
     assert_winner(&page, pair, 1, "<b>first");
 
+    // A page that is already open gets its form when a choice becomes necessary.
+    page.go(&url(&pair.cluster, 0, CHOICE));
     split("second");
-    open_choice(&page, pair, 0, "diverged");
+    page.wait_for("#choice");
     [0, 1].into_iter().for_each(|node| stop(pair, node));
     drop_packets(pair, None);
     wait_for_verdict_field(pair, 0, "/cause/kind", "diverged");

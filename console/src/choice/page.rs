@@ -35,9 +35,10 @@ pub(super) async fn show(visit: Visit, Path(name): Path<String>, headers: Header
     let title = if open.is_some() { words::title(l, &name) } else { words::no_choice(l, &name) };
     // Do not count the files for an automatic refresh. A refresh replaces only the elements that
     // are marked `data-region`, and those do not show the counts.
-    let form = match open.as_ref().filter(|_| !headers.contains_key("havre-refresh")) {
+    let form = match &open {
+        Some(_) if headers.contains_key("havre-refresh") => Markup::default(),
         Some(open) => form(&visit, open, &cards(&visit, &cluster_status, open).await),
-        None => html! { p { a.btn href="/" { (page::words::overview(l)) } } },
+        None => html! { p #no-form { a.btn href="/" { (page::words::overview(l)) } } },
     };
     let tone = if open.is_some() { Tone::Warn } else { Tone::Off };
     let cause = sentences::of(l, &cluster_status, module).cause;
