@@ -4,6 +4,9 @@
 //! The nodes tell each other which process replies to them. After a restart of the witness they
 //! disagree too, so both ask again. Only a process that replies before and after another one proves
 //! that there are two. That proof is stored, and holds until the nodes name the same process.
+//!
+//! A witness counts as a new process whenever a lease expires or gets a new holder, which also
+//! reveals a copy of its running memory.
 
 use std::collections::BTreeMap;
 

@@ -103,6 +103,9 @@ struct PendingAnswer {
 pub struct Witness<K> {
     entries: BTreeMap<K, WitnessEntry>,
     started: Instant,
+    /// When a lease last got a new holder or expired. Copies of a witness that serve different
+    /// nodes disagree on that, even if the running memory was copied.
+    changed: Instant,
     next_op: OpId,
 }
 
@@ -116,7 +119,7 @@ impl<K: Ord + Clone> Witness<K> {
                 (key, WitnessEntry { record, before, ..WitnessEntry::default() })
             })
             .collect();
-        Self { entries, started: now, next_op: OpId(1) }
+        Self { entries, started: now, changed: now, next_op: OpId(1) }
     }
 
     /// Returns the record of a module.
@@ -132,6 +135,11 @@ impl<K: Ord + Clone> Witness<K> {
         request: WitnessRequest,
         out: &mut Out<WitnessAction<K>>,
     ) {
+        if request.verb == WitnessVerb::TEST {
+            let held = self.entries.values().filter(|it| it.record.holder.is_some());
+            let expiries = held.filter_map(|it| it.until.filter(|until| *until <= now));
+            self.changed = expiries.fold(self.changed, Instant::max);
+        }
         let started = self.started;
         let entry = self.entries.entry(key.clone()).or_default();
         // Only one record is written at a time. A node whose request is dropped will send it again.
@@ -145,9 +153,9 @@ impl<K: Ord + Clone> Witness<K> {
         let nonce = request.nonce;
         entry.note(now, started, from, &request.verb);
         let judgement = match request.verb == WitnessVerb::TEST {
-            true => {
-                Judgement::Answer(WitnessAnswer::RefusedEpoch { epoch: Epoch(started.as_nanos()) })
-            }
+            true => Judgement::Answer(WitnessAnswer::RefusedEpoch {
+                epoch: Epoch(self.changed.as_nanos()),
+            }),
             false => entry.judge(now, started, from, &request.verb),
         };
         match judgement {
@@ -194,6 +202,7 @@ impl<K: Ord + Clone> Witness<K> {
             let again = entry.record.holder == pending.record.holder;
             entry.unheard = if again { entry.unheard + 1 } else { 1 };
             entry.rival = entry.rival.filter(|_| again);
+            self.changed = if again { self.changed } else { now };
         }
         entry.before = entry.before.filter(|_| entry.record.holder == pending.record.holder);
         entry.record = pending.record;

@@ -14,6 +14,7 @@ fn at(ms: u64) -> Instant {
 }
 
 /// A witness that starts at time zero. Its record has a lease holder, and both nodes are in sync.
+#[derive(Clone)]
 struct Restarted {
     witness: Witness<()>,
     nonce: u64,
@@ -140,4 +141,19 @@ fn a_release_that_arrives_during_a_write_frees_the_lease_afterwards() {
         it.witness.handle(at(20), WitnessInput::Persisted { op, ok: true }, &mut out);
     }
     assert!(epoch_of(it.ask(30, OTHER, acquire())).is_some());
+}
+
+#[test]
+fn a_copy_of_the_running_memory_gives_another_reply_before_it_could_grant_the_lease() {
+    let mut original = Restarted::new();
+    let epoch = epoch_of(original.ask(100, HOLDER, renew(BEFORE))).expect("a grant");
+    let identity = original.ask(100, OTHER, WitnessVerb::TEST);
+    let mut copy = original.clone();
+    original.ask(600, HOLDER, renew(epoch));
+    assert_eq!(original.ask(100 + LEASE_MS, HOLDER, WitnessVerb::TEST), identity);
+    assert_ne!(copy.ask(100 + LEASE_MS, OTHER, WitnessVerb::TEST), identity);
+
+    let identity = original.ask(5_000, HOLDER, WitnessVerb::TEST);
+    assert!(epoch_of(original.ask(5_000, OTHER, acquire())).is_some());
+    assert_ne!(original.ask(5_000, OTHER, WitnessVerb::TEST), identity);
 }
