@@ -244,11 +244,6 @@ fn catching_up(
 /// Returns a cause if the module needs the witness and a node cannot reach it. Both nodes must
 /// reach the witness, because either node could be the survivor of a failure.
 fn silent_witness(pair: [&Member<'_>; 2]) -> Option<VerdictCause> {
-    for member in pair {
-        if let Some(problem) = member.safeguards().and_then(|it| it.witness_problem.clone()) {
-            return Some(VerdictCause::Trouble { node: member.name(), problem });
-        }
-    }
     let safeguards = pair.iter().find_map(|member| member.safeguards());
     let needed = safeguards.is_none_or(|known| known.arbiter == Arbiter::Witness)
         && !mutant::active(Mutant::VerdictIgnoresWitness);
@@ -256,11 +251,23 @@ fn silent_witness(pair: [&Member<'_>; 2]) -> Option<VerdictCause> {
         member.report.is_some_and(|report| report.statement.status.witness == Some(false))
     };
     let nodes: Vec<_> = pair.into_iter().filter(unanswered).map(Member::name).collect();
-    (needed && !nodes.is_empty()).then_some(VerdictCause::WitnessSilent { nodes })
+    let silence = (needed && !nodes.is_empty()).then_some(VerdictCause::WitnessSilent { nodes });
+    unusable_witness(pair).or(silence)
 }
 
-/// If the application waits for a resync that keeps failing, returns the error of that resync.
+fn unusable_witness(pair: [&Member<'_>; 2]) -> Option<VerdictCause> {
+    pair.into_iter().find_map(|member| {
+        let problem = member.safeguards()?.witness_problem.clone()?;
+        Some(VerdictCause::Trouble { node: member.name(), problem })
+    })
+}
+
+/// If the application waits for an unusable witness, or for a resync that keeps failing, returns
+/// what is wrong with it.
 fn behind_symptom(cause: VerdictCause, pair: [&Member<'_>; 2]) -> VerdictCause {
+    if let VerdictCause::Waits { reason: WaitReason::NoQuorum, .. } = cause {
+        return unusable_witness(pair).unwrap_or(cause);
+    }
     let is_symptom = matches!(
         cause,
         VerdictCause::Changing { .. }
