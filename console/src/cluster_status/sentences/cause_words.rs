@@ -233,13 +233,13 @@ words! {
         "Aktivieren Sie das automatische Failover auf {node} nach der Wartung wieder."
         "Reactive la conmutación por error automática en {node} al terminar el mantenimiento.";
     witness_silent(nodes)
-        "The witness is not responding to {nodes}. Without the witness, neither server can \
-         continue if the other fails."
-        "Le témoin ne répond pas à {nodes}. Sans témoin, aucun serveur ne peut continuer si \
+        "The witness is not responding to {nodes}. A server without the witness cannot continue \
+         if the other server fails."
+        "Le témoin ne répond pas à {nodes}. Un serveur privé du témoin ne peut pas continuer si \
          l’autre tombe en panne."
-        "Der Witness ist von {nodes} aus nicht erreichbar. Ohne Witness kann kein Server \
+        "Der Witness ist von {nodes} aus nicht erreichbar. Ein Server ohne Witness kann nicht \
          weiterarbeiten, wenn der andere ausfällt."
-        "El testigo no responde a {nodes}. Sin testigo, ningún servidor puede continuar si falla \
+        "El testigo no responde a {nodes}. Un servidor sin testigo no puede continuar si falla \
          el otro.";
     repair_witness()
         "Check that the witness machine is powered on, that “havre witness” is running, and that \
