@@ -62,6 +62,17 @@ pub(super) struct ResyncWatch {
     bytes_done_max: u64,
 }
 
+impl ResyncWatch {
+    fn note(&mut self, now: Instant, before: Option<ResyncProgress>, progress: ResyncProgress) {
+        let continues = before.is_some_and(|before| before.bytes_done != progress.bytes_done)
+            && progress.elapsed > RESYNC_RESTART;
+        if continues || progress.bytes_done >= self.bytes_done_max + RESYNC_STEP_BYTES_MIN {
+            let bytes_done_max = self.bytes_done_max.max(progress.bytes_done);
+            *self = Self { advanced_at: now, bytes_done_max };
+        }
+    }
+}
+
 impl Mirror {
     /// Acts on the health of the storage and sends the probes that are due. This function is called
     /// after every input and every timeout.
@@ -355,14 +366,8 @@ impl Mirror {
 
     /// Records the progress of a resync.
     pub(super) fn resync_advanced(&mut self, now: Instant, progress: ResyncProgress) {
-        let continues =
-            self.progress.is_some_and(|before| before.bytes_done != progress.bytes_done)
-                && progress.elapsed > RESYNC_RESTART;
-        if let Some(watch) = &mut self.resync_watch
-            && (continues || progress.bytes_done >= watch.bytes_done_max + RESYNC_STEP_BYTES_MIN)
-        {
-            let bytes_done_max = watch.bytes_done_max.max(progress.bytes_done);
-            *watch = ResyncWatch { advanced_at: now, bytes_done_max };
+        if let Some(watch) = &mut self.resync_watch {
+            watch.note(now, self.progress, progress);
         }
         self.progress = Some(progress);
     }
@@ -437,5 +442,27 @@ impl Mirror {
         }
         let stalled = self.resync_advanced_at().is_some_and(|at| now.since(at) >= RESYNC_STALL);
         (held.then_some(Impediment::CommitsHeld)).or(stalled.then_some(Impediment::ResyncStalled))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn attempts_that_only_fill_the_send_buffer_are_no_progress_but_a_slow_resync_is() {
+        let progress = |bytes_done, seconds| ResyncProgress {
+            bytes_total: 1 << 30,
+            bytes_done,
+            bytes_copied: bytes_done,
+            elapsed: Duration::from_secs(seconds),
+        };
+        let mut watch = ResyncWatch { advanced_at: Instant::ZERO, bytes_done_max: 0 };
+        let later = Instant::ZERO + RESYNC_STALL;
+        watch.note(later, None, progress(4096, 10));
+        watch.note(later, Some(progress(0, 0)), progress(8192, 1));
+        assert_eq!(watch.advanced_at, Instant::ZERO);
+        watch.note(later, Some(progress(8192, 9)), progress(8193, 10));
+        assert_eq!(watch.advanced_at, later);
     }
 }
