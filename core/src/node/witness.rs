@@ -15,7 +15,9 @@ use crate::{
 };
 
 const TWINS: &str = "the nodes reach two different copies of the witness, so neither grants a \
-    failover; switch the copy off, and make the witness's name lead to the original on every node";
+    failover; make the witness's name lead to the primary's copy on every node, and switch the \
+    other copy off; if this message stays while the other node is powered off, bring that node \
+    back or run `havre prim --without-witness`";
 
 impl Node {
     /// Returns whether the witness responds, or `None` if no module depends on a witness.
@@ -53,7 +55,7 @@ impl Node {
     ) -> bool {
         if let (NO_MODULE, WitnessAnswer::RefusedEpoch { epoch }) = (module, answer) {
             let was_proven = self.twins.are_proven();
-            self.twins.note_reply(epoch.0 as u32);
+            self.twins.note_reply(epoch.0);
             if self.twins.are_proven() && !was_proven {
                 out.push(Effect::Notify(Event {
                     module: None,

@@ -5,19 +5,32 @@
 //! disagree too, so both ask again. Only a process that replies before and after another one proves
 //! that there are two. That proof is stored, and holds until the nodes name the same process.
 //!
-//! A witness counts as a new process whenever a lease expires or gets a new holder, which also
-//! reveals a copy of its running memory.
+//! A copy of the running memory is the same process, so the nodes also compare when a lease last
+//! expired or got a new holder.
 
 use std::collections::BTreeMap;
 
-use crate::{ids::NodeId, wire::message::WitnessSighting};
+use crate::{ids::NodeId, time::Instant, wire::message::WitnessSighting};
 
 /// Each node needs this many replies, because the first may have been under way already.
 const REPLIES_MIN: u8 = 2;
+/// Stands for a peer's witness that this node could not tell from its own without the peer.
+const UNRECOGNISABLE: u32 = u32::MAX;
+
+/// Returns the number with which a witness identifies itself.
+pub(super) const fn witness_run(started: Instant, leases_changed: Instant) -> u64 {
+    (leases_changed.as_nanos() << 32) | (started.as_nanos() % UNRECOGNISABLE as u64)
+}
+
+const fn process_of(run: u64) -> u32 {
+    run as u32
+}
 
 #[derive(Debug, Clone, Copy, serde::Serialize, serde::Deserialize)]
 struct Disagreement {
     first: WitnessSighting,
+    /// A reply from this process ends the disagreement, even if the peer is dead.
+    process: u32,
     /// The replies to this node since the peer's witness was shown to be alive.
     own_replies: Option<u8>,
 }
@@ -49,18 +62,20 @@ impl WitnessTwins {
 
     /// Returns a peer that certainly uses another witness, and that witness's process.
     pub fn rival(&self) -> Option<(NodeId, u32)> {
-        self.peers.iter().find(|(_, it)| it.is_proven()).map(|(peer, it)| (*peer, it.first.run))
+        self.peers.iter().find(|(_, it)| it.is_proven()).map(|(peer, it)| (*peer, it.process))
     }
 
-    pub fn recall(&mut self, (peer, run): (NodeId, u32)) {
-        let first = WitnessSighting { run, replies: 0 };
-        self.peers.insert(peer, Disagreement { first, own_replies: Some(REPLIES_MIN) });
+    pub fn recall(&mut self, (peer, process): (NodeId, u32)) {
+        let first = WitnessSighting { run: process.into(), replies: 0 };
+        self.peers.insert(peer, Disagreement { first, process, own_replies: Some(REPLIES_MIN) });
     }
 
-    pub fn note_reply(&mut self, run: u32) {
+    pub fn note_reply(&mut self, run: u64) {
         let Some(own) = self.own.as_mut().filter(|it| it.run == run) else {
             self.own = Some(WitnessSighting { run, replies: 0 });
-            self.peers.retain(|_, it| it.is_proven() && it.first.run != run);
+            self.peers.retain(|_, it| {
+                it.is_proven() && it.first.run != run && it.process != process_of(run)
+            });
             return;
         };
         own.replies = own.replies.wrapping_add(u8::from(!self.peers.is_empty()));
@@ -73,14 +88,44 @@ impl WitnessTwins {
         let known =
             self.peers.remove(&peer).filter(|it| it.first.run == seen.run || it.is_proven());
         if self.own.is_none_or(|own| own.run != seen.run) {
-            let mut it = known.unwrap_or(Disagreement { first: seen, own_replies: None });
+            let mut it = known.unwrap_or(Disagreement {
+                first: seen,
+                process: UNRECOGNISABLE,
+                own_replies: None,
+            });
             if seen.replies.wrapping_sub(it.first.replies).cast_signed()
                 >= REPLIES_MIN.cast_signed()
             {
                 it.own_replies.get_or_insert(0);
             }
             it.first.run = seen.run;
+            match self.own.map(|own| process_of(own.run) == process_of(seen.run)) {
+                Some(true) => it.process = UNRECOGNISABLE,
+                Some(false) => it.process = process_of(seen.run),
+                None => {}
+            }
             self.peers.insert(peer, it);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_expiry_of_a_lease_on_a_copy_of_the_memory_does_not_end_the_distrust() {
+        let run = |changed| witness_run(Instant::from_millis(1), Instant::from_millis(changed));
+        let mut twins = WitnessTwins::default();
+        for replies in 0..=2 * REPLIES_MIN {
+            twins.note_reply(run(3));
+            twins.note_peer(NodeId(0), WitnessSighting { run: run(2), replies });
+        }
+        let mut rebooted = WitnessTwins::default();
+        rebooted.recall(twins.rival().expect("a proof"));
+        rebooted.note_reply(run(4));
+        assert!(rebooted.are_proven());
+        rebooted.note_peer(NodeId(0), WitnessSighting { run: run(4), replies: 0 });
+        assert!(!rebooted.are_proven());
     }
 }

@@ -16,6 +16,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use super::twins::witness_run;
 use crate::{
     effect::WitnessRecord,
     ids::{Epoch, Incarnation, NodeId, OpId},
@@ -154,7 +155,7 @@ impl<K: Ord + Clone> Witness<K> {
         entry.note(now, started, from, &request.verb);
         let judgement = match request.verb == WitnessVerb::TEST {
             true => Judgement::Answer(WitnessAnswer::RefusedEpoch {
-                epoch: Epoch(self.changed.as_nanos()),
+                epoch: Epoch(witness_run(started, self.changed)),
             }),
             false => entry.judge(now, started, from, &request.verb),
         };

@@ -190,7 +190,7 @@ pub struct ServingFitness {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WitnessSighting {
     /// An arbitrary number, which is 0 for every older release.
-    pub run: u32,
+    pub run: u64,
     /// Counts that process's replies while a peer reports another one. It wraps around.
     pub replies: u8,
 }
