@@ -78,10 +78,7 @@ pub(crate) fn of(
     if let Some(node) = without_record(cluster_status, module) {
         (cause, remedy) = (wait_words::no_record(l, node), wait_words::compare_copies(l, node));
     // The option that may lose data comes after the safe remedy.
-    } else if let Some(
-        DataChoice::InconsistentCopy | DataChoice::LostServer | DataChoice::NoQuorum,
-    ) = verdict.choice
-    {
+    } else if offers_last_resort(verdict) {
         remedy = format!("{remedy} {}", last_resort(l, cluster_status, module));
     }
     let is_about_data_path = matches!(
@@ -104,6 +101,11 @@ pub(crate) fn of(
         }
     }
     VerdictSentences { headline, cause, remedy }
+}
+
+fn offers_last_resort(verdict: &Verdict) -> bool {
+    use DataChoice::{InconsistentCopy, LostServer, NoQuorum};
+    matches!(verdict.choice, Some(InconsistentCopy | LostServer | NoQuorum))
 }
 
 fn last_resort(l: Language, cluster_status: &ClusterStatus, module: &ModuleOverview) -> String {
@@ -249,6 +251,8 @@ fn lacks_standby(cause: &VerdictCause) -> bool {
 fn finding(l: Language, cluster_status: &ClusterStatus, verdict: &Verdict) -> (String, String) {
     use VerdictCause as Cause;
     use cause_words as w;
+    // Repairing the remaining server does not end such a wait.
+    let needs_other_server = offers_last_resort(verdict);
     match &verdict.cause {
         Cause::PairReady { primary, secondary } => (w::pair(l, primary, secondary), String::new()),
         Cause::FarmShares { nodes } => (w::farm(l, nodes.len()), String::new()),
@@ -293,6 +297,13 @@ fn finding(l: Language, cluster_status: &ClusterStatus, verdict: &Verdict) -> (S
         Cause::Resynchronising { node, .. } => {
             (w::resynchronising(l, node), w::leave_on(l, verdict.serving.join(", ")))
         }
+        Cause::Trouble { node, problem } if needs_other_server => {
+            (w::trouble(l, node, problem), wait_words::start_other(l))
+        }
+        Cause::Impeded { node, impediment } if needs_other_server => {
+            let (cause, remedy) = impediment_words::of(l, node, impediment);
+            (cause, format!("{remedy} {}", wait_words::start_other(l)))
+        }
         Cause::Trouble { node, problem } => (w::trouble(l, node, problem), w::repair(l, node)),
         Cause::Impeded { node, impediment } => impediment_words::of(l, node, impediment),
         Cause::FailoverOff { node } => (w::failover_off(l, node), w::switch_failover_on(l, node)),
@@ -309,7 +320,7 @@ fn finding(l: Language, cluster_status: &ClusterStatus, verdict: &Verdict) -> (S
 mod tests {
     use std::collections::BTreeSet;
 
-    use havre_core::ids::NodeId;
+    use havre_core::{ids::NodeId, status::Impediment, verdict::Responsible};
 
     use super::*;
 
@@ -348,6 +359,21 @@ mod tests {
                 assert!(causes.insert(cause) && remedies.insert(remedy), "{reason:?} {language:?}");
             }
         }
+    }
+
+    #[test]
+    fn a_fault_of_the_remaining_server_does_not_hide_the_remedy_that_loses_nothing() {
+        let impediment = Impediment::DiskFull { place: "/data".into() };
+        let verdict = Verdict {
+            protection: Protection::NotRunning,
+            cause: VerdictCause::Impeded { node: "srv-b".into(), impediment },
+            choice: Some(DataChoice::LostServer),
+            serving: Vec::new(),
+            responsible: Responsible::Nobody,
+            advice: Vec::new(),
+        };
+        let (_, remedy) = finding(Language::En, &ClusterStatus::default(), &verdict);
+        assert!(remedy.contains("power on the other server"), "{remedy}");
     }
 
     #[test]
