@@ -79,6 +79,9 @@ pub(crate) fn of(
         (cause, remedy) = (wait_words::no_record(l, node), wait_words::compare_copies(l, node));
     // The option that may lose data comes after the safe remedy.
     } else if offers_last_resort(verdict) {
+        if module.members.iter().any(|node| status(node).is_none()) {
+            remedy = with_lost_server(l, &verdict.cause, remedy);
+        }
         remedy = format!("{remedy} {}", last_resort(l, cluster_status, module));
     }
     let is_about_data_path = matches!(
@@ -101,6 +104,15 @@ pub(crate) fn of(
         }
     }
     VerdictSentences { headline, cause, remedy }
+}
+
+/// Repairing the remaining server does not end the wait for a lost one.
+fn with_lost_server(l: Language, cause: &VerdictCause, remedy: String) -> String {
+    match cause {
+        VerdictCause::Trouble { .. } => wait_words::start_other(l),
+        VerdictCause::Impeded { .. } => format!("{remedy} {}", wait_words::start_other(l)),
+        _ => remedy,
+    }
 }
 
 fn offers_last_resort(verdict: &Verdict) -> bool {
@@ -251,8 +263,6 @@ fn lacks_standby(cause: &VerdictCause) -> bool {
 fn finding(l: Language, cluster_status: &ClusterStatus, verdict: &Verdict) -> (String, String) {
     use VerdictCause as Cause;
     use cause_words as w;
-    // Repairing the remaining server does not end such a wait.
-    let needs_other_server = offers_last_resort(verdict);
     match &verdict.cause {
         Cause::PairReady { primary, secondary } => (w::pair(l, primary, secondary), String::new()),
         Cause::FarmShares { nodes } => (w::farm(l, nodes.len()), String::new()),
@@ -297,13 +307,6 @@ fn finding(l: Language, cluster_status: &ClusterStatus, verdict: &Verdict) -> (S
         Cause::Resynchronising { node, .. } => {
             (w::resynchronising(l, node), w::leave_on(l, verdict.serving.join(", ")))
         }
-        Cause::Trouble { node, problem } if needs_other_server => {
-            (w::trouble(l, node, problem), wait_words::start_other(l))
-        }
-        Cause::Impeded { node, impediment } if needs_other_server => {
-            let (cause, remedy) = impediment_words::of(l, node, impediment);
-            (cause, format!("{remedy} {}", wait_words::start_other(l)))
-        }
         Cause::Trouble { node, problem } => (w::trouble(l, node, problem), w::repair(l, node)),
         Cause::Impeded { node, impediment } => impediment_words::of(l, node, impediment),
         Cause::FailoverOff { node } => (w::failover_off(l, node), w::switch_failover_on(l, node)),
@@ -320,7 +323,7 @@ fn finding(l: Language, cluster_status: &ClusterStatus, verdict: &Verdict) -> (S
 mod tests {
     use std::collections::BTreeSet;
 
-    use havre_core::{ids::NodeId, status::Impediment, verdict::Responsible};
+    use havre_core::{ids::NodeId, status::Impediment};
 
     use super::*;
 
@@ -364,15 +367,8 @@ mod tests {
     #[test]
     fn a_fault_of_the_remaining_server_does_not_hide_the_remedy_that_loses_nothing() {
         let impediment = Impediment::DiskFull { place: "/data".into() };
-        let verdict = Verdict {
-            protection: Protection::NotRunning,
-            cause: VerdictCause::Impeded { node: "srv-b".into(), impediment },
-            choice: Some(DataChoice::LostServer),
-            serving: Vec::new(),
-            responsible: Responsible::Nobody,
-            advice: Vec::new(),
-        };
-        let (_, remedy) = finding(Language::En, &ClusterStatus::default(), &verdict);
+        let cause = VerdictCause::Impeded { node: "srv-b".into(), impediment };
+        let remedy = with_lost_server(Language::En, &cause, "Free up space.".into());
         assert!(remedy.contains("power on the other server"), "{remedy}");
     }
 
