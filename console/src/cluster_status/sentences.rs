@@ -308,7 +308,17 @@ fn finding(l: Language, cluster_status: &ClusterStatus, verdict: &Verdict) -> (S
             (w::resynchronising(l, node), w::leave_on(l, verdict.serving.join(", ")))
         }
         Cause::Trouble { node, problem } => (w::trouble(l, node, problem), w::repair(l, node)),
-        Cause::Impeded { node, impediment } => impediment_words::of(l, node, impediment),
+        Cause::Impeded { node, impediment } => {
+            let runs_elsewhere = verdict.serving.iter().any(|it| it != node);
+            match impediment_words::of(l, node, impediment) {
+                (cause, _)
+                    if impediment_words::is_failed_data_disk(impediment) && !runs_elsewhere =>
+                {
+                    (cause, impediment_words::save_disk(l, node))
+                }
+                sentences => sentences,
+            }
+        }
         Cause::FailoverOff { node } => (w::failover_off(l, node), w::switch_failover_on(l, node)),
         Cause::WitnessSilent { nodes } => {
             (w::witness_silent(l, nodes.join(", ")), w::repair_witness(l))
@@ -323,7 +333,11 @@ fn finding(l: Language, cluster_status: &ClusterStatus, verdict: &Verdict) -> (S
 mod tests {
     use std::collections::BTreeSet;
 
-    use havre_core::{ids::NodeId, status::Impediment};
+    use havre_core::{
+        ids::NodeId,
+        status::{Impediment, StorageTarget},
+        verdict::Responsible,
+    };
 
     use super::*;
 
@@ -370,6 +384,25 @@ mod tests {
         let cause = VerdictCause::Impeded { node: "srv-b".into(), impediment };
         let remedy = with_lost_server(Language::En, &cause, "Free up space.".into());
         assert!(remedy.contains("power on the other server"), "{remedy}");
+    }
+
+    #[test]
+    fn a_failed_data_disk_may_be_replaced_only_while_the_other_server_runs_the_application() {
+        let remedy = |serving| {
+            let impediment =
+                Impediment::DiskFailed { target: StorageTarget::DataDisk, error: "EIO".into() };
+            let verdict = Verdict {
+                protection: Protection::Unprotected,
+                cause: VerdictCause::Impeded { node: "srv-a".into(), impediment },
+                serving,
+                responsible: Responsible::Technician,
+                choice: None,
+                advice: Vec::new(),
+            };
+            finding(Language::En, &ClusterStatus::default(), &verdict).1
+        };
+        assert!(remedy(vec!["srv-b".into()]).contains("replace"));
+        assert!(!remedy(Vec::new()).contains("replace"));
     }
 
     #[test]

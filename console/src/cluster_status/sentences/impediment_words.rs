@@ -39,6 +39,11 @@ pub(super) fn of(l: Language, node: &str, impediment: &Impediment) -> (String, S
     }
 }
 
+pub(super) const fn is_failed_data_disk(impediment: &Impediment) -> bool {
+    use StorageTarget::{DataDisk, DataPath};
+    matches!(impediment, Impediment::DiskFailed { target: DataDisk | DataPath, .. })
+}
+
 words! {
     data_disk_failed(node, error)
         "The data disk of {node} has failed ({error})."
@@ -58,6 +63,15 @@ words! {
          automatisch wieder bei."
         "Repare o sustituya ese disco. {node} se reincorpora automáticamente en cuanto el disco \
          funcione.";
+    save_disk(node)
+        "That disk may hold the only copy of the latest data, so do not discard it. Repair or \
+         copy it, and restart {node}."
+        "Ce disque contient peut-être la seule copie des données récentes : ne le jetez pas. \
+         Réparez-le ou copiez-le, puis redémarrez {node}."
+        "Dieser Datenträger enthält womöglich die einzige Kopie der neuesten Daten; entsorgen Sie \
+         ihn nicht. Reparieren oder kopieren Sie ihn, und starten Sie {node} neu."
+        "Ese disco puede contener la única copia de los datos recientes: no lo deseche. Repárelo \
+         o cópielo y reinicie {node}.";
     data_disk_stalled(node)
         "The data disk of {node} is not responding."
         "Le disque de données de {node} ne répond pas."
