@@ -186,6 +186,7 @@ fn random_plans_find_the_planted_bugs_that_only_leave_the_application_down() {
     let mut missed = Vec::new();
     for mutant in [
         Mutant::NeverRetries,
+        Mutant::HeldNodeKeepsData,
         Mutant::RoleNotLent,
         Mutant::LayoutPartsLate,
         Mutant::LayoutAwaitsBrokenNode,
@@ -199,7 +200,6 @@ fn random_plans_find_the_planted_bugs_that_only_leave_the_application_down() {
         Mutant::WitnessIgnoresHistory,
         Mutant::LastManStops,
         Mutant::NeverRejoins,
-        Mutant::HeldNodeKeepsData,
     ] {
         let stays_down =
             |bug, seed| run(recipe, bug, seed).violated().contains(&Property::ComesBack);

@@ -172,6 +172,7 @@ fn add(
                 );
             }
         }
+        SiteTrouble::RouterAway if draw.one_in(3) => lone_node_held(draw, after),
         SiteTrouble::RouterAway => {
             for to in [CheckStep::Fails, CheckStep::Works].repeat(draw.between(1, 5) as usize) {
                 let what = format!("ping.{ROUTER}");
@@ -237,6 +238,14 @@ fn idle_loss(draw: &mut DrawSequence, mut after: impl FnMut(Duration, PlanAction
         after(draw.millis(0, 8_000), death(super::any_member(draw), draw));
     }
     after(draw.millis(0, 15_000), PlanAction::Load(true));
+}
+
+/// A failover rule holds back the only current copy, and the outdated node returns meanwhile.
+fn lone_node_held(draw: &mut DrawSequence, mut after: impl FnMut(Duration, PlanAction)) {
+    let router = |who, to| PlanAction::Check { who, what: format!("ping.{ROUTER}"), to };
+    after(Duration::ZERO, death(Selector::Secondary, draw));
+    after(draw.millis(0, 8_000), router(Selector::Primary, CheckStep::Fails));
+    after(draw.millis(10_000, 45_000), router(Selector::Nodes, CheckStep::Works));
 }
 
 fn other_settings(draw: &mut DrawSequence, mut after: impl FnMut(Duration, PlanAction)) {
