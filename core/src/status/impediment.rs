@@ -82,7 +82,11 @@ impl fmt::Display for Impediment {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::DiskFailed { target, error } => {
-                write!(f, "{target} has failed ({error}): repair or replace the disk")
+                write!(
+                    f,
+                    "{target} has failed ({error}): repair the disk, or replace it if the other \
+                     node runs the application"
+                )
             }
             Self::DiskStalled { target, .. } => write!(
                 f,

@@ -447,7 +447,8 @@ pub fn connection_in_words(error: &io::Error, peer: SocketAddr) -> String {
         io::ErrorKind::TimedOut
         | io::ErrorKind::HostUnreachable
         | io::ErrorKind::NetworkUnreachable => format!(
-            "{peer} on the primary is not reachable ({error}): allow TCP port {} between the nodes",
+            "{peer} on the primary is not reachable ({error}): if that node is on, allow TCP port \
+             {} between the nodes",
             peer.port()
         ),
         _ => format!("{peer}: {error}"),
