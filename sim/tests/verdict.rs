@@ -345,3 +345,13 @@ fn commits_do_not_count_as_held_while_a_detached_secondary_confirms_them() {
     pair.run_ms(6_000);
     assert_verdict!(verdict(&pair, &[A, B]), NotRunning, _);
 }
+
+#[test]
+fn a_membership_change_does_not_hide_a_broken_disk() {
+    let mut pair = TestCluster::pair(mirror(Policy::Lease));
+    pair.play("disk = 'b', fault = 'state fails'\npower_cut = 'a'");
+    pair.run_ms(20_000);
+    let mut status = status_of(&pair, B);
+    status.modules[0].safeguards.as_mut().expect("a mirror").awaits_members = true;
+    assert_verdict!(judged(&[(status, 0, 0)]), Unknown, Cause::Impeded { .. });
+}

@@ -158,6 +158,13 @@ impl<'a> Member<'a> {
         (!mutant::active(Mutant::VerdictIgnoresStorage)).then_some(cause)
     }
 
+    pub(super) fn broken_disk(&self) -> Option<VerdictCause> {
+        match self.safeguards()?.impediment.as_ref()? {
+            Impediment::DiskFailed { .. } | Impediment::DiskStalled { .. } => self.impeded(),
+            _ => None,
+        }
+    }
+
     /// Returns a problem that the node's state does not show, such as a failed start script.
     pub(super) fn defect(&self) -> Option<VerdictCause> {
         let (status, node) = (self.status()?, self.name());

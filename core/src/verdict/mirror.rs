@@ -288,7 +288,9 @@ fn not_running(pair: [&Member<'_>; 2]) -> Verdict {
     // During a membership change, this node may be unable to ask the witness about its peer.
     let is_changing = |member: &&&Member<'_>| member.awaits_members() || member.distrusts_witness();
     if let Some(left) = pair.iter().find(is_changing).filter(|_| has_silent) {
-        let cause = VerdictCause::Waits { node: left.name(), reason: WaitReason::MembersChanging };
+        let wait = VerdictCause::Waits { node: left.name(), reason: WaitReason::MembersChanging };
+        // A node with a broken disk cannot complete the change.
+        let cause = left.broken_disk().unwrap_or(wait);
         let choice = choice.filter(|_| !left.distrusts_witness());
         return Verdict { choice, ..Verdict::new(Protection::Unknown, cause, &[]) };
     }
