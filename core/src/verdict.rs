@@ -13,6 +13,7 @@
 mod advice;
 mod cause;
 mod choice;
+mod dependencies;
 mod evidence;
 mod farm;
 mod mirror;
@@ -104,6 +105,10 @@ impl Verdict {
             .filter(|statement| statement.age <= STATEMENT_AGE_MAX)
             .collect();
         current.sort_by_key(|statement| (statement.age, statement.status.node));
+        dependencies::limit(Self::without_dependencies(module, &current), module, &current)
+    }
+
+    fn without_dependencies(module: &str, current: &[NodeStatement<'_>]) -> Self {
         // Several modules may have the same name, for example light modules or the mirrors of
         // different pairs of nodes. The worst of their verdicts is returned. A light module is
         // installed on every node, so it counts only where an administrator has started it.
@@ -111,7 +116,7 @@ impl Verdict {
         let groups: BTreeSet<_> =
             reports.map(|report| (report.members(), report.module.farm.is_some())).collect();
         let gathered =
-            |(names, is_farm): (_, bool)| (Member::gather(module, &names, &current), is_farm);
+            |(names, is_farm): (_, bool)| (Member::gather(module, &names, current), is_farm);
         let groups = Vec::from_iter(groups.into_iter().map(gathered));
         let verdicts = groups.iter().map(|(members, is_farm)| {
             let verdict = match &members[..] {

@@ -355,3 +355,25 @@ fn a_membership_change_does_not_hide_a_broken_disk() {
     status.modules[0].safeguards.as_mut().expect("a mirror").awaits_members = true;
     assert_verdict!(judged(&[(status, 0, 0)]), Unknown, Cause::Impeded { .. });
 }
+
+#[test]
+fn a_mirror_is_no_better_protected_than_the_mirrors_that_it_needs() {
+    let pair = TestCluster::pair(mirror(Policy::Lease));
+    let found = |needs: [usize; 3], impediment: Option<Impediment>| {
+        let mut status = status_of(&pair, A);
+        let healthy = status.modules[0].clone();
+        status.modules = Vec::from_iter(needs.iter().enumerate().map(|(index, needed)| {
+            let mut module = healthy.clone();
+            module.name = format!("m{index}");
+            let safeguards = module.safeguards.as_mut().expect("a mirror");
+            safeguards.dependencies = vec![format!("m{needed}")];
+            safeguards.impediment = impediment.clone().filter(|_| index == 2);
+            module
+        }));
+        judged(&[(status, 0, 0)]).protection
+    };
+    assert_eq!(found([1, 2, 0], None), Protection::Protected);
+    assert_eq!(found([1, 2, 0], Some(Impediment::CommitsHeld)), Protection::Unprotected);
+    assert_eq!(found([1, 2, 0], Some(Impediment::CannotGoOnAlone)), Protection::NotRunning);
+    assert_eq!(found([1, 0, 0], Some(Impediment::CannotGoOnAlone)), Protection::Protected);
+}

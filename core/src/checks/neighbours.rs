@@ -64,11 +64,13 @@ impl Checks {
         self.checkers.iter().filter_map(neighbour_of)
     }
 
-    /// Describes a module that this one needs, and that would not take over on this node.
-    pub fn dependency_problem(&self) -> Option<String> {
-        let mut names = self.checkers.iter().filter(|it| it.runs()).filter_map(neighbour_of);
-        let name = names.find(|name| self.following.get(*name) == Some(&false))?;
-        Some(format!("the module {name}, which this application needs, could not take over there"))
+    /// Returns the names of the modules on this node that a running checker monitors.
+    pub fn dependencies(&self) -> impl Iterator<Item = &str> {
+        self.checkers.iter().filter(|it| it.runs()).filter_map(neighbour_of)
+    }
+
+    pub fn dependencies_can_take_over(&self) -> bool {
+        self.dependencies().all(|name| self.following.get(name) != Some(&false))
     }
 
     /// Returns why the application must not start, if a module that it needs serves elsewhere.

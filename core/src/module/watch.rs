@@ -167,15 +167,15 @@ impl ModuleChecks {
         self.starts
     }
 
-    pub fn dependency_problem(&self) -> Option<String> {
-        self.checks.dependency_problem()
+    pub fn dependencies_can_take_over(&self) -> bool {
+        self.checks.dependencies_can_take_over()
     }
 
     pub fn complete(&self, now: Instant, status: &mut ModuleStatus) {
         status.starts = self.starts;
         status.checks = self.checks.status(now);
         if let Some(safeguards) = &mut status.safeguards {
-            safeguards.dependency_problem = self.dependency_problem();
+            safeguards.dependencies = self.checks.dependencies().map(str::to_owned).collect();
         }
         for it in status.commands.iter_mut().filter(|it| self.only_cancels_retry(it.command)) {
             it.refusal = None;

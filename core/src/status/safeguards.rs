@@ -69,9 +69,9 @@ pub struct MirrorSafeguards {
     pub timeout: Duration,
     /// The reason why the last attempt to add the virtual IP address on this node failed.
     pub address_problem: Option<String>,
-    /// Describes a module that this one needs, and that would not take over on this node.
+    /// The modules on this node that the application needs.
     #[serde(default)]
-    pub dependency_problem: Option<String>,
+    pub dependencies: Vec<String>,
     /// Says why a witness that responds cannot be used.
     #[serde(default)]
     pub witness_problem: Option<String>,

@@ -192,9 +192,6 @@ fn weakness(primary: &Member<'_>, other: &Member<'_>) -> Option<VerdictCause> {
     if own_report.or_else(heard).or_else(switched) == Some(false) {
         return Some(VerdictCause::FailoverOff { node });
     }
-    if let Some(problem) = other.safeguards().and_then(|own| own.dependency_problem.clone()) {
-        return Some(VerdictCause::Trouble { node, problem });
-    }
     primary.defect().or_else(|| other.defect())
 }
 

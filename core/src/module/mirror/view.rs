@@ -227,7 +227,7 @@ impl Mirror {
             timeout: self.settings.timeout,
             address_problem: self.no_address.clone().or_else(|| self.clients.problem()),
             // The module's checks fill in this field.
-            dependency_problem: None,
+            dependencies: Vec::new(),
             witness_problem: None,
             impediment: self.impediment(now),
             writes_fail: self.application

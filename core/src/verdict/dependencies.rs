@@ -1,0 +1,46 @@
+//! An application is no better protected than the mirrors that it needs.
+
+use super::{NodeStatement, Protection, Verdict, VerdictCause, evidence::Report};
+
+/// Lowers the verdict `own` of a running mirror to the worst verdict of its dependencies.
+pub(super) fn limit(own: Verdict, module: &str, statements: &[NodeStatement<'_>]) -> Verdict {
+    let ([node], Protection::Protected | Protection::Unprotected) =
+        (&own.serving[..], own.protection)
+    else {
+        return own;
+    };
+    let worst = needed_mirrors(module, statements)
+        .map(|name| (name, Verdict::without_dependencies(name, statements)))
+        .filter(|(_, it)| it.protection > own.protection)
+        .max_by_key(|(_, it)| it.protection);
+    let Some((name, worst)) = worst else { return own };
+    let (protection, finding) = match worst.protection {
+        Protection::Protected | Protection::Unprotected => (worst.protection, "is not protected"),
+        Protection::NotRunning => (worst.protection, "does not work"),
+        Protection::Unknown | Protection::RunsTwice => (Protection::Unknown, "may not work"),
+    };
+    let problem =
+        format!("the module {name}, which this application needs, {finding}; its verdict says why");
+    let cause = VerdictCause::Trouble { node: node.clone(), problem };
+    Verdict { protection, cause, responsible: worst.responsible, ..own }
+}
+
+/// Returns the mirrors that `module` needs, directly or through others. Cycles are allowed.
+fn needed_mirrors<'a>(
+    module: &'a str,
+    statements: &[NodeStatement<'a>],
+) -> impl Iterator<Item = &'a str> {
+    let safeguards = |name: &'a str| {
+        statements.iter().filter_map(move |it| Report::of(name, *it)?.module.safeguards.as_ref())
+    };
+    let (mut found, mut visited) = (vec![module], 0);
+    while let Some(&dependent) = found.get(visited) {
+        for name in safeguards(dependent).flat_map(|it| &it.dependencies) {
+            if !found.contains(&name.as_str()) && safeguards(name).next().is_some() {
+                found.push(name);
+            }
+        }
+        visited += 1;
+    }
+    found.into_iter().skip(1)
+}
