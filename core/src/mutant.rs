@@ -245,6 +245,8 @@ mutants! {
     ClientNetworkIgnored,
     /// A node that a failover rule holds back does not resynchronise its waiting peer.
     HeldNodeKeepsData,
+    /// A witness keeps the identity that it shares with a copy of its memory.
+    WitnessKeepsIdentity,
     /// The witness refuses a node whose resync it has missed.
     WitnessIgnoresHistory,
     /// A stop that Havre has decided is final, in spite of `maxloop_retry`.

@@ -57,7 +57,11 @@ pub(crate) const KNOWN: [(Mutant, u64); 28] = [
 
 /// The bugs that random plans do not expose. They appear only if the module has checkers, or if a
 /// particular fault persists. Each bug is listed with a scenario that exposes it.
-const BY_SCENARIO: [(Mutant, &str); 40] = [
+const BY_SCENARIO: [(Mutant, &str); 41] = [
+    (
+        Mutant::WitnessKeepsIdentity,
+        "members/a-survivor-tells-the-witness-from-a-copy-of-its-memory",
+    ),
     (Mutant::NeverRejoins, "unattended/switchover-stays-in-sync"),
     (Mutant::ResyncUndoesConsent, "regressions/resync-after-a-consent"),
     (Mutant::NeverRetries, "unattended/start-fails-on-both-nodes"),

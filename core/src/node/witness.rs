@@ -11,7 +11,7 @@ use crate::{
     quorum::monitor::{NO_MODULE, WitnessMonitor, WitnessMonitorAction, WitnessMonitorInput},
     status::{Arbiter, ModuleStatus, State},
     time::Instant,
-    wire::message::{Message, WitnessAnswer},
+    wire::message::{Message, WitnessAnswer, WitnessVerb},
 };
 
 const TWINS: &str = "the nodes reach two different copies of the witness, so neither grants a \
@@ -67,9 +67,8 @@ impl Node {
         if let Some(monitor) = &mut self.witness {
             monitor.handle(now, WitnessMonitorInput::Answered, &mut actions);
         }
-        push_effects(actions, out);
-        !self.twins.are_proven()
-            || matches!(self.shown(module), Some((State::Prim | State::Alone, _)))
+        self.push_effects(actions, out);
+        !self.twins.are_proven() || self.modules.get(&module).is_some_and(is_primary)
     }
 
     pub(super) fn witness_problem(&self) -> Option<String> {
@@ -91,29 +90,36 @@ impl Node {
         if monitor.deadline().is_some_and(|at| now >= at) {
             let mut actions = Out::new();
             monitor.handle_timeout(now, &mut actions);
-            push_effects(actions, out);
+            self.push_effects(actions, out);
+        }
+    }
+
+    fn push_effects(&self, mut actions: Out<WitnessMonitorAction>, out: &mut Out<Effect>) {
+        for action in actions.drain() {
+            out.push(match action {
+                WitnessMonitorAction::Ask(mut request) => {
+                    if self.twins.look_alike() && self.modules.values().any(is_primary) {
+                        request.verb = WitnessVerb::DISTINGUISH;
+                    }
+                    let message = Message::Witness { module: NO_MODULE, request };
+                    Effect::Send { to: NodeId::WITNESS, route: Route::All, message, after: None }
+                }
+                WitnessMonitorAction::Changed { answers: true } => {
+                    let text = "the witness answers again".to_owned();
+                    Effect::Notify(Event { module: None, kind: EventKind::Message(text) })
+                }
+                WitnessMonitorAction::Changed { answers: false } => {
+                    let text = "the witness does not answer, so no failover is possible if a node \
+                        is lost; check that `havre witness` is running on the witness host and \
+                        that its UDP port is open"
+                        .to_owned();
+                    Effect::Notify(Event { module: None, kind: EventKind::Warning(text) })
+                }
+            });
         }
     }
 }
 
-fn push_effects(mut actions: Out<WitnessMonitorAction>, out: &mut Out<Effect>) {
-    for action in actions.drain() {
-        out.push(match action {
-            WitnessMonitorAction::Ask(request) => {
-                let message = Message::Witness { module: NO_MODULE, request };
-                Effect::Send { to: NodeId::WITNESS, route: Route::All, message, after: None }
-            }
-            WitnessMonitorAction::Changed { answers: true } => {
-                let text = "the witness answers again".to_owned();
-                Effect::Notify(Event { module: None, kind: EventKind::Message(text) })
-            }
-            WitnessMonitorAction::Changed { answers: false } => {
-                let text = "the witness does not answer, so no failover is possible if a node is \
-                    lost; check that `havre witness` is running on the witness host and that \
-                    its UDP port is open"
-                    .to_owned();
-                Effect::Notify(Event { module: None, kind: EventKind::Warning(text) })
-            }
-        });
-    }
+fn is_primary(module: &Module) -> bool {
+    matches!(module.shown().0, State::Prim | State::Alone)
 }

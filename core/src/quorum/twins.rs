@@ -6,7 +6,8 @@
 //! that there are two. That proof is stored, and holds until the nodes name the same process.
 //!
 //! A copy of the running memory is the same process, so the nodes also compare when a lease last
-//! expired or got a new holder.
+//! expired or got a new holder. The primary then gives its copy a new identity, so that the
+//! secondary can recognise that copy after the primary's death.
 
 use std::collections::BTreeMap;
 
@@ -18,8 +19,8 @@ const REPLIES_MIN: u8 = 2;
 const UNRECOGNISABLE: u32 = u32::MAX;
 
 /// Returns the number with which a witness identifies itself.
-pub(super) const fn witness_run(started: Instant, leases_changed: Instant) -> u64 {
-    (leases_changed.as_nanos() << 32) | (started.as_nanos() % UNRECOGNISABLE as u64)
+pub(super) const fn witness_run(identity: Instant, leases_changed: Instant) -> u64 {
+    (leases_changed.as_nanos() << 32) | (identity.as_nanos() % UNRECOGNISABLE as u64)
 }
 
 const fn process_of(run: u64) -> u32 {
@@ -58,6 +59,15 @@ impl WitnessTwins {
 
     pub fn are_proven(&self) -> bool {
         self.rival().is_some()
+    }
+
+    /// Returns whether two copies claim to be the same process. A new identity would restart the
+    /// peer's proof, so the peer first gets the time to complete it.
+    pub fn look_alike(&self) -> bool {
+        let own = self.own.map(|it| process_of(it.run));
+        self.peers.values().any(|it| {
+            it.own_replies >= Some(2 * REPLIES_MIN) && own == Some(process_of(it.first.run))
+        })
     }
 
     /// Returns a peer that certainly uses another witness, and that witness's process.

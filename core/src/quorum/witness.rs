@@ -104,6 +104,8 @@ struct PendingAnswer {
 pub struct Witness<K> {
     entries: BTreeMap<K, WitnessEntry>,
     started: Instant,
+    /// Identifies this process. It is the time of the start or of the last `DISTINGUISH`.
+    identity: Instant,
     /// When a lease last got a new holder or expired. Copies of a witness that serve different
     /// nodes disagree on that, even if the running memory was copied.
     changed: Instant,
@@ -120,7 +122,7 @@ impl<K: Ord + Clone> Witness<K> {
                 (key, WitnessEntry { record, before, ..WitnessEntry::default() })
             })
             .collect();
-        Self { entries, started: now, changed: now, next_op: OpId(1) }
+        Self { entries, started: now, identity: now, changed: now, next_op: OpId(1) }
     }
 
     /// Returns the record of a module.
@@ -136,7 +138,7 @@ impl<K: Ord + Clone> Witness<K> {
         request: WitnessRequest,
         out: &mut Out<WitnessAction<K>>,
     ) {
-        if request.verb == WitnessVerb::TEST {
+        if request.verb.is_test() {
             let held = self.entries.values().filter(|it| it.record.holder.is_some());
             let expiries = held.filter_map(|it| it.until.filter(|until| *until <= now));
             self.changed = expiries.fold(self.changed, Instant::max);
@@ -151,11 +153,15 @@ impl<K: Ord + Clone> Witness<K> {
         if entry.pending.is_some() || !entry.is_new(from, &request) {
             return;
         }
+        if request.verb == WitnessVerb::DISTINGUISH && !mutant::active(Mutant::WitnessKeepsIdentity)
+        {
+            self.identity = now;
+        }
         let nonce = request.nonce;
         entry.note(now, started, from, &request.verb);
-        let judgement = match request.verb == WitnessVerb::TEST {
+        let judgement = match request.verb.is_test() {
             true => Judgement::Answer(WitnessAnswer::RefusedEpoch {
-                epoch: Epoch(witness_run(started, self.changed)),
+                epoch: Epoch(witness_run(self.identity, self.changed)),
             }),
             false => entry.judge(now, started, from, &request.verb),
         };

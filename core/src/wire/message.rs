@@ -287,6 +287,13 @@ impl WitnessVerb {
     /// A request that only tests whether the witness replies. It has no effect, because no node
     /// ever holds epoch 0. The epoch in the refusal identifies the witness's process.
     pub const TEST: Self = Self::Renew { lease_ms: 0, epoch: Epoch(0) };
+    /// Like `TEST`, but the process first takes a new identity, which its clones do not share. To
+    /// an older release, this is one more renewal of a lease that nobody holds.
+    pub const DISTINGUISH: Self = Self::Renew { lease_ms: 1, epoch: Epoch(0) };
+
+    pub fn is_test(&self) -> bool {
+        [Self::TEST, Self::DISTINGUISH].contains(self)
+    }
 }
 
 /// The witness's reply to a request.

@@ -22,11 +22,7 @@ use havre_core::{
     quorum::witness::{Witness, WitnessAction, WitnessInput},
     reconfiguration::ChangeWitness,
     time::Instant,
-    wire::{
-        frame::DatagramHeader,
-        message::{Message, WitnessVerb},
-        reconfiguration::ReconfigurationMessage,
-    },
+    wire::{frame::DatagramHeader, message::Message, reconfiguration::ReconfigurationMessage},
 };
 use tokio::task::JoinSet;
 use tracing::{debug, trace, warn};
@@ -241,7 +237,7 @@ impl<N: Net, O: WitnessOs> WitnessProcess<N, O> {
                 // Secondaries send `TEST` to learn whether the witness could grant a failover.
                 // Without a working disk it could not, so it does not reply. It still renews a
                 // primary's lease.
-                if request.verb == WitnessVerb::TEST && !self.os.can_record() {
+                if request.verb.is_test() && !self.os.can_record() {
                     return;
                 }
                 let modules = self.modules.entry(cluster).or_default();

@@ -15,7 +15,7 @@ use havre_core::{
 
 use super::{JoinedMachine, LayoutInput, MachineRoster, members_of};
 use crate::{
-    direct::{DirectEngine, MODULE, boot::MODULE_NAME, event::MachineInput},
+    direct::{DirectEngine, MODULE, boot::MODULE_NAME, event::MachineInput, machine::Daemon},
     expect::Condition,
     fact::Fact,
     net::HostId,
@@ -108,7 +108,8 @@ impl DirectEngine<'_> {
         self.propose(host, &edit, &also_removed)
     }
 
-    /// Without an `address`, the copy answers wherever the original does.
+    /// Without an `address`, the copy answers wherever the original does. The copy of a suspended
+    /// machine includes its memory.
     pub(in crate::direct) fn copy_witness(
         &mut self,
         original: HostId,
@@ -122,6 +123,12 @@ impl DirectEngine<'_> {
         self.machines[copy.index()].disk.power_cut();
         self.machines[copy.index()].disk.revert();
         self.daemon_starts(copy);
+        let [from, to] = self.machines.get_disjoint_mut([original.index(), copy.index()]).ok()?;
+        if let (true, Daemon::Witness(running), Daemon::Witness(fresh)) =
+            (from.paused, &from.daemon, &mut to.daemon)
+        {
+            (fresh.witness, to.clock) = (running.witness.clone(), from.clock);
+        }
         Some(())
     }
 
