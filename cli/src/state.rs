@@ -139,6 +139,9 @@ pub(super) fn text_of(
     let node = &snapshot.node;
     let mut text = format!("node {}", node.name);
     match node.witness {
+        _ if node.has_cloned_witness() => {
+            text.push_str(", the witness has a clone");
+        }
         Some(true) => text.push_str(", the witness answers"),
         Some(false) => text.push_str(", the witness does not answer"),
         None => {}
@@ -200,7 +203,9 @@ fn describe(text: &mut String, module: &ModuleStatus, snapshot: &NodeSnapshot, c
     }
     checks::switched_off(text, &module.checks.switches);
     checks::unused(text, module);
-    if let Some(waits) = waits {
+    if module.wait == Some(WaitReason::NoQuorum) && module.witness_problem().is_some() {
+        line(text, format_args!("  waits          for the primary or its copy of the witness"));
+    } else if let Some(waits) = waits {
         line(text, format_args!("  waits          {waits}"));
     }
     let since = span(now.since(module.since));

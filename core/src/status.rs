@@ -344,6 +344,11 @@ pub struct ModuleStatus {
 }
 
 impl ModuleStatus {
+    /// Says why a witness that responds cannot be used.
+    pub fn witness_problem(&self) -> Option<&str> {
+        self.safeguards.as_ref()?.witness_problem.as_deref()
+    }
+
     /// Returns the code of the reason. For an older daemon, the code is derived from the text.
     pub fn reason_code(&self) -> ReasonCode {
         self.reason_code.unwrap_or_else(|| older_daemons::reason_code(&self.reason.to_string()))
@@ -467,6 +472,10 @@ pub struct NodeStatus {
 }
 
 impl NodeStatus {
+    pub fn has_cloned_witness(&self) -> bool {
+        self.modules.iter().any(|it| it.witness_problem().is_some())
+    }
+
     /// Returns the status without the fields that are excluded from journals. A journal records a
     /// node's inputs for replay, and stores a digest of each reply. Newer fields of the status
     /// would change that digest, and older journals would no longer replay. Those fields are

@@ -19,6 +19,7 @@ use havre_core::{
 };
 pub(crate) use havre_runtime::api::VerdictSentences;
 
+pub(crate) use self::cause_words::keep_one_witness;
 use super::{ClusterStatus, ModuleOverview};
 use crate::words::Language;
 
@@ -56,6 +57,11 @@ pub(crate) fn of(
             if status(node).is_some_and(lacks_last_writes) =>
         {
             (cause, remedy) = wait(l, cluster_status, node, &WaitReason::NotUpToDate);
+        }
+        VerdictCause::Trouble { node, problem }
+            if status(node).and_then(ModuleStatus::witness_problem) == Some(problem) =>
+        {
+            remedy = keep_one_witness(l);
         }
         _ => {}
     }

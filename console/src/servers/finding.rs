@@ -6,7 +6,12 @@ use std::collections::BTreeSet;
 use havre_runtime::api::remote::ADMIN_PORT_DEFAULT;
 
 use super::{hearing::heard_by, words};
-use crate::{cluster_status::ClusterStatus, context::Console, page::parts::Tone, words::Language};
+use crate::{
+    cluster_status::{ClusterStatus, sentences::keep_one_witness},
+    context::Console,
+    page::parts::Tone,
+    words::Language,
+};
 
 /// A finding about the servers. The variants are ordered from worst to best.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -17,6 +22,7 @@ pub(super) enum ServerFinding<'a> {
     NotHeard {
         network: &'a str,
     },
+    WitnessCloned,
     WitnessSilent,
     /// The node's heartbeats arrive, but it does not reply to requests.
     PortClosed(&'a str),
@@ -31,6 +37,9 @@ pub(super) fn all(cluster_status: &ClusterStatus) -> BTreeSet<ServerFinding<'_>>
     for node in &cluster_status.nodes {
         let links = heard.iter().filter_map(|heard| heard.get(&*node.name)).flatten();
         match node.current() {
+            Some(answer) if answer.snapshot.node.has_cloned_witness() => {
+                found.insert(ServerFinding::WitnessCloned);
+            }
             Some(answer) if answer.snapshot.node.witness == Some(false) => {
                 found.insert(ServerFinding::WitnessSilent);
             }
@@ -63,6 +72,7 @@ impl ServerFinding<'_> {
                 let remedy = words::network_remedy(l, console.membership.config().port);
                 (Tone::Warn, words::network_lost(l, network), remedy)
             }
+            Self::WitnessCloned => (Tone::Warn, words::witness_cloned(l), keep_one_witness(l)),
             Self::WitnessSilent => (Tone::Warn, words::witness_silent(l), words::witness_remedy(l)),
             Self::PortClosed(node) => {
                 let port = console.ports.admin.unwrap_or(ADMIN_PORT_DEFAULT);

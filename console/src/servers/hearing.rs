@@ -56,6 +56,9 @@ fn statement(l: Language, cluster_status: &ClusterStatus, node: &NodeOverview) -
             @if let Some(answer) = node.current() {
                 @if heard.is_empty() { (fact(Tone::Off, words::no_heartbeats(l))) }
                 (match answer.snapshot.node.witness {
+                    _ if answer.snapshot.node.has_cloned_witness() => {
+                        fact(Tone::Warn, words::witness_cloned(l))
+                    }
                     Some(true) => fact(Tone::Ok, words::witness_answers(l)),
                     Some(false) => fact(Tone::Warn, words::witness_silent(l)),
                     None => fact(Tone::Off, words::no_witness(l)),

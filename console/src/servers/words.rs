@@ -51,6 +51,9 @@ crate::words::words! {
     witness_silent()
         "The witness is not responding" "Le témoin est injoignable"
         "Der Witness antwortet nicht" "El testigo no responde";
+    witness_cloned()
+        "The witness has a clone" "Le témoin a un clone"
+        "Der Witness hat einen Klon" "El testigo tiene un clon";
     witness_remedy()
         "If a server fails now, applications that depend on the witness may stop. See the \
          recovery steps below."

@@ -241,6 +241,11 @@ words! {
          weiterarbeiten, wenn der andere ausfällt."
         "El testigo no responde a {nodes}. Un servidor sin testigo no puede continuar si falla \
          el otro.";
+    keep_one_witness()
+        "Keep the primary’s witness running, and switch its clone off."
+        "Laissez tourner le témoin du serveur primaire et éteignez son clone."
+        "Lassen Sie den Witness des primären Servers laufen, und schalten Sie seinen Klon aus."
+        "Mantenga en marcha el testigo del servidor primario y apague su clon.";
     repair_witness()
         "Check that the witness machine is powered on, that “havre witness” is running, and that \
          its UDP port is open."
