@@ -114,8 +114,7 @@ pub fn run(
 }
 
 fn not_possible(step: &PlanStep, why: &str) -> String {
-    let line = step.line.map_or_else(String::new, |line| format!("line {line}: "));
-    format!("{line}{} not possible here: {why}", step_text(step))
+    format!("{step} not possible here: {why}")
 }
 
 /// A run in progress.

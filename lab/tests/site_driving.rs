@@ -148,7 +148,7 @@ fn scenario_files_run_against_a_real_module_until_an_expectation_is_not_met() {
         { expect = \"b runs, a idle, primary serves\", within = \"20s\" }";
     let options = option("cut", cut) + &option("wrong", "{ expect = \"b runs\" }");
     let tried = lab_try(&shipped("mirror"), &options);
-    tried.ends(1, "`b runs` is false, with a as node2");
+    tried.ends(1, "`b runs` is not true after 0ns, with a as node2");
     assert!(tried.output.lines().any(|it| it.starts_with("  cut") && it.contains("pass")));
     let idle = option("idle", "{ weather = \"a | b\", loss = 0.0 }");
     lab_try(&shipped("mirror"), &idle).ends(3, "had no effect");

@@ -18,6 +18,7 @@ use havre_core::{
 };
 
 use crate::{
+    conditions::ScenarioMachines,
     disk::Block,
     expect::Property,
     fact::Fact,

@@ -121,9 +121,7 @@ pub fn judge(plan: &RunPlan, reports: impl IntoIterator<Item = RunReport>) -> Sc
     }
     if let Some(step) = idle.unwrap_or_default().first() {
         let step = &plan.steps[*step];
-        let line = step.line.map_or_else(String::new, |line| format!("line {line}: "));
-        let text = crate::scenario::step_text(step);
-        return ScenarioResult::Inconclusive(format!("{line}{text} had no effect in any run"));
+        return ScenarioResult::Inconclusive(format!("{step} had no effect in any run"));
     }
     ScenarioResult::Passed
 }

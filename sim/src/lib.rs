@@ -93,6 +93,8 @@ pub mod chance;
 #[doc(hidden)]
 pub mod command;
 #[doc(hidden)]
+pub mod conditions;
+#[doc(hidden)]
 pub mod digest;
 #[doc(hidden)]
 pub mod direct;

@@ -2,7 +2,7 @@
 //! expectations. A plan does not depend on the engine that runs it. Scenario files and fuzzing
 //! seeds are both converted into a [`RunPlan`].
 
-use std::time::Duration;
+use std::{fmt, time::Duration};
 
 use havre_core::{
     checks_record::MaintenanceSwitch,
@@ -325,6 +325,16 @@ pub enum PlanAction {
     End,
 }
 
+impl PlanAction {
+    /// Returns the conditions of an `expect` or `hold` step.
+    pub fn conditions(&self) -> &[Condition] {
+        match self {
+            Self::Expect { conditions, .. } | Self::Hold { conditions, .. } => conditions,
+            _ => &[],
+        }
+    }
+}
+
 /// One step of a plan's timeline.
 #[derive(Debug, Clone, PartialEq)]
 pub struct PlanStep {
@@ -332,6 +342,20 @@ pub struct PlanStep {
     pub action: PlanAction,
     /// The step's line in the scenario file, for messages.
     pub line: Option<usize>,
+}
+
+impl PlanStep {
+    /// Says that the run has ended too early for this step.
+    pub fn unfinished(&self) -> String {
+        format!("{self} had not finished when the run ended; end the timeline later")
+    }
+}
+
+impl fmt::Display for PlanStep {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.line.iter().try_for_each(|line| write!(f, "line {line}: "))?;
+        f.write_str(&crate::scenario::step_text(self))
+    }
 }
 
 /// The expectations of a plan.

@@ -7,6 +7,7 @@ use anyhow::Result;
 use havre_core::effect::ModuleCommand;
 use havre_runtime::api::client::ClientError;
 use havre_sim::{
+    conditions::ScenarioMachines,
     disk::PowerCutResult,
     fact::Fact,
     net::{HostId, LinkConditions},
@@ -124,17 +125,7 @@ impl ScenarioRun<'_> {
                 self.firewall.heal(self.stage.cluster.lab())?;
                 Ok(HitCounter::Fixed(1))
             }
-            PlanAction::Isolate(who) => {
-                let inside = self.hosts(*who, &[]);
-                let everybody = self.plan.setup.everybody();
-                let outside = everybody.into_iter().filter(|host| !inside.contains(host));
-                let pairs: Vec<_> = outside
-                    .flat_map(|out| {
-                        inside.iter().flat_map(move |within| [(out, *within), (*within, out)])
-                    })
-                    .collect();
-                self.cut(&pairs, None)
-            }
+            PlanAction::Isolate(who) => self.cut(&self.pairs(*who, Selector::All, true), None),
             PlanAction::PowerCut { who, back_after, .. } => {
                 self.each(*who, *back_after, DueAction::Return, Self::power_off)
             }
@@ -318,7 +309,9 @@ impl ScenarioRun<'_> {
 
     /// Returns the links between all machines. The setup's background packet loss applies to them.
     pub(super) fn every_link(&self) -> Vec<MachineLink> {
-        self.links(&self.pairs(Selector::All, Selector::All, true), None)
+        let senders = self.plan.setup.everybody().into_iter().map(Selector::Host);
+        let pairs = senders.flat_map(|from| self.pairs(from, Selector::All, false));
+        self.links(&Vec::from_iter(pairs), None)
     }
 
     fn inject_script_fault(

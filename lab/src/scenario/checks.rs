@@ -19,6 +19,7 @@ use anyhow::{Context, Result};
 use havre_core::effect::ModuleCommand;
 use havre_runtime::api::command::word_of;
 use havre_sim::{
+    conditions::ScenarioMachines,
     fact::Fact,
     net::HostId,
     plan::{CheckCommand, CheckStep, Selector},

@@ -14,13 +14,10 @@ use std::{collections::BTreeMap, path::Path, time::Duration};
 use anyhow::Result;
 use clients::{ClientEvent, ScenarioClients};
 use filters::FilterObserver;
-use havre_core::{
-    config::module::RuleFilter,
-    filter::hash,
-    members::{BucketSet, buckets},
-    status::{Phase, State},
-};
+use havre_core::{config::module::RuleFilter, filter::hash, members::BucketSet};
 use havre_sim::{
+    conditions::ScenarioMachines,
+    expect::Condition,
     fact::Fact,
     net::HostId,
     plan::{ClusterSetup, FarmSetup},
@@ -326,11 +323,6 @@ impl ScenarioRun<'_> {
         }
     }
 
-    /// Returns the buckets for which a node accepts new clients now.
-    pub(super) fn taken(&self, host: HostId) -> BucketSet {
-        self.farm.as_ref().map_or(BucketSet::EMPTY, |farm| farm.taken(host))
-    }
-
     pub(super) fn is_connected(&self, host: HostId) -> bool {
         self.farm.as_ref().is_some_and(|farm| farm.is_connected(host))
     }
@@ -348,29 +340,12 @@ impl ScenarioRun<'_> {
             let agrees = |host: &HostId| {
                 let farm = self.stage.status(*host).and_then(|module| module.farm);
                 let share = farm.and_then(|farm| Some(u32::from(farm.groups.first()?.share)));
-                share.is_none_or(|share| share == self.taken(*host).len())
+                share.is_none_or(|share| share == self.buckets(*host).len())
             };
-            if !(self.shares_whole() && self.stage.nodes().iter().all(agrees)) {
+            if !(self.holds(Condition::SharesWhole) && self.stage.nodes().iter().all(agrees)) {
                 since = std::time::Instant::now();
             }
         }
         Ok(())
-    }
-
-    /// Returns whether every bucket is accepted by exactly one node.
-    pub(super) fn shares_whole(&self) -> bool {
-        let taken: Vec<_> = self.stage.nodes().iter().map(|host| self.taken(*host)).collect();
-        buckets().all(|bucket| taken.iter().filter(|set| set.contains(bucket)).count() == 1)
-    }
-
-    /// Returns whether every bucket is accepted by exactly one node, and the serving nodes have
-    /// shares that are as equal as possible.
-    pub(super) fn shares_even(&self) -> bool {
-        let nodes = self.stage.nodes().iter().copied();
-        let up = nodes.filter(|host| self.shows(*host, State::Up, Some(Phase::Ready)));
-        let shares: Vec<u32> = up.map(|host| self.taken(host).len()).collect();
-        let (least, most) = (shares.iter().min(), shares.iter().max());
-        let spread = most.copied().unwrap_or(0) - least.copied().unwrap_or(0);
-        self.shares_whole() && spread <= if shares.len() <= 7 { 1 } else { 2 }
     }
 }

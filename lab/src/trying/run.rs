@@ -164,7 +164,7 @@ fn step<'m>(
         fault: StandardFault::None,
         outcome: match result {
             Ok(()) => TestOutcome::Passed,
-            Err(error) if error.is::<scripted::IneffectiveStep>() => {
+            Err(error) if error.is::<scripted::Inconclusive>() => {
                 TestOutcome::Skipped(error.to_string())
             }
             Err(error) => TestOutcome::Failed(format!("{error:#}")),

@@ -9,18 +9,19 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail, ensure};
-use havre_core::status::{ModuleStatus, Phase, State};
+use havre_core::status::ModuleStatus;
 use havre_sim::{
+    conditions::{CheckResult, ScenarioMachines},
     disk::{DiskArea, DiskFaults},
     expect::Condition,
     net::{HostId, LinkConditions},
-    plan::{DiskStep, PlanAction, PlanStep, Policy, RunPlan, Selector, Start, When},
-    scenario::{self, step_text},
+    plan::{ClusterSetup, DiskStep, PlanAction, PlanStep, Policy, RunPlan, Selector, Start, When},
+    scenario,
     time::SimTime,
 };
 
 use super::{
-    driving::{InjectedFaults, LastingFault, ServerFault, ServerName, WITNESS},
+    driving::{InjectedFaults, ServerFault, ServerName, WITNESS},
     fitting::FittedModule,
     site::{NODES, TriedSite},
 };
@@ -46,8 +47,7 @@ pub(super) fn obstacle(plan: &RunPlan, module: &FittedModule) -> Option<String> 
             .to_owned()
     } else {
         let step = plan.steps.iter().find(|step| !is_possible(step))?;
-        let line = step.line.map_or_else(String::new, |line| format!("line {line}: "));
-        format!("{line}{} is not possible with a real application", step_text(step))
+        format!("{step} is not possible with a real application")
     };
     Some(format!("{}: {why}", plan.name))
 }
@@ -105,6 +105,7 @@ enum FaultEnd {
 
 struct ScriptedRun<'s, 'm> {
     site: &'s mut TriedSite<'m>,
+    plan: &'s RunPlan,
     faults: InjectedFaults,
     /// The number of the node `a`.
     first: usize,
@@ -114,10 +115,20 @@ struct ScriptedRun<'s, 'm> {
     lossy: Option<(Vec<(usize, usize)>, u64)>,
 }
 
-/// A fault that has done nothing, so that the scenario has not tested what it claims to test.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum StepProgress {
+    /// The previous step has not finished.
+    Waiting,
+    Due(Instant),
+    /// The step's conditions have been evaluated since this time.
+    Open(Instant),
+    Done,
+}
+
+/// Says why the scenario has not tested what it claims to test.
 #[derive(Debug, thiserror::Error)]
-#[error("{0} had no effect")]
-pub(super) struct IneffectiveStep(String);
+#[error("{0}")]
+pub(super) struct Inconclusive(String);
 
 /// Runs a scenario that has no [`obstacle`]. Afterwards, both nodes are back in service.
 pub(super) fn play(site: &mut TriedSite<'_>, plan: &RunPlan) -> Result<()> {
@@ -127,24 +138,8 @@ pub(super) fn play(site: &mut TriedSite<'_>, plan: &RunPlan) -> Result<()> {
     if !plan.expect.sometimes.is_empty() {
         site.remarks.push("`sometimes` was not checked".to_owned());
     }
-    let mut run = ScriptedRun { site, faults, first, stretch, ends: Vec::new(), lossy: None };
-    let mut link_faults = Vec::new();
-    let begun = Instant::now();
-    for step in &plan.steps[scenario::first_steps(Start::Pair).len()..] {
-        let due = match step.when {
-            When::At(at) => begun + at.since(SimTime::ZERO).mul_f64(stretch),
-            When::After(span) | When::Event { delay: span, .. } => run.after(span),
-        };
-        let line = step.line.map_or_else(String::new, |line| format!("line {line}: "));
-        let done = run.wait(due, |_| Ok(false)).and_then(|_| run.act(&step.action));
-        done.with_context(|| format!("{line}{}", step_text(step)))?;
-        link_faults.extend(run.lossy.take().map(|it| (format!("{line}{}", step_text(step)), it)));
-    }
-    run.faults.inject(run.site, ServerFault::Repair)?;
-    for (step, (pairs, before)) in link_faults {
-        ensure!(run.faults.dropped(run.site, &pairs)? > before, IneffectiveStep(step));
-    }
-    Ok(())
+    let mut run = ScriptedRun { site, plan, faults, first, stretch, ends: Vec::new(), lossy: None };
+    run.play()
 }
 
 impl ScriptedRun<'_, '_> {
@@ -152,55 +147,93 @@ impl ScriptedRun<'_, '_> {
         Instant::now() + span.mul_f64(self.stretch)
     }
 
-    /// Ends the faults that are due, until `is_done` or `end`. Returns whether `is_done`.
-    fn wait(&mut self, end: Instant, is_done: impl Fn(&Self) -> Result<bool>) -> Result<bool> {
-        loop {
-            while let Some(due) = self.ends.iter().position(|(at, _)| *at <= Instant::now()) {
-                match self.ends.remove(due).1 {
-                    FaultEnd::Fault(fault) => self.faults.inject(self.site, fault)?,
-                    FaultEnd::Loss(pairs) => self.faults.lose(self.site, &pairs, 0)?,
+    /// A step with `at` is due at its time, even while an earlier `expect` or `hold` is open.
+    fn play(&mut self) -> Result<()> {
+        let steps = &self.plan.steps[scenario::first_steps(Start::Pair).len()..];
+        let fixed = |step: &PlanStep| match step.when {
+            When::At(at) => StepProgress::Due(self.after(at.since(SimTime::ZERO))),
+            _ => StepProgress::Waiting,
+        };
+        let (mut progress, mut link_faults) = (Vec::from_iter(steps.iter().map(fixed)), Vec::new());
+        'run: loop {
+            let mut is_next = true;
+            for (step, progress) in steps.iter().zip(&mut progress) {
+                self.watch()?;
+                if let (StepProgress::Waiting, When::After(span), true) =
+                    (*progress, &step.when, is_next)
+                {
+                    *progress = StepProgress::Due(self.after(*span));
+                }
+                *progress =
+                    self.advance(&step.action, *progress).with_context(|| step.to_string())?;
+                link_faults.extend(self.lossy.take().map(|it| (step, it)));
+                is_next = *progress == StepProgress::Done;
+                if is_next && step.action == PlanAction::End {
+                    break 'run;
                 }
             }
-            if let Some(two) = self.site.watch.two_ran() {
-                bail!("{two}");
-            }
-            let (is_late, is_done) = (Instant::now() >= end, is_done(self)?);
-            if is_done || is_late {
-                return Ok(is_done);
-            }
             std::thread::sleep(POLL);
+        }
+        self.faults.inject(self.site, ServerFault::Repair)?;
+        for (step, progress) in steps.iter().zip(progress) {
+            ensure!(progress == StepProgress::Done, Inconclusive(step.unfinished()));
+        }
+        for (step, (pairs, before)) in link_faults {
+            let has_hit = self.faults.dropped(self.site, &pairs)? > before;
+            ensure!(has_hit, Inconclusive(format!("{step} had no effect")));
+        }
+        Ok(())
+    }
+
+    fn advance(&mut self, action: &PlanAction, progress: StepProgress) -> Result<StepProgress> {
+        let since = match progress {
+            StepProgress::Due(at) if at <= Instant::now() => {
+                self.act(action).map(|()| Instant::now())?
+            }
+            StepProgress::Open(since) => since,
+            _ => return Ok(progress),
+        };
+        match self.check(action, since.elapsed().div_f64(self.stretch)) {
+            CheckResult::Open => Ok(StepProgress::Open(since)),
+            CheckResult::Met => Ok(StepProgress::Done),
+            CheckResult::Failed(_, text) => {
+                let first = self.site.servers.name(self.first);
+                bail!("{text}, with a as {first}\n{}", self.site.situation())
+            }
+        }
+    }
+
+    /// Ends the faults that are due, and fails if the application has run twice.
+    fn watch(&mut self) -> Result<()> {
+        while let Some(due) = self.ends.iter().position(|(at, _)| *at <= Instant::now()) {
+            match self.ends.remove(due).1 {
+                FaultEnd::Fault(fault) => self.faults.inject(self.site, fault)?,
+                FaultEnd::Loss(pairs) => self.faults.lose(self.site, &pairs, 0)?,
+            }
+        }
+        if let Some(two) = self.site.watch.two_ran() {
+            bail!("{two}");
+        }
+        Ok(())
+    }
+
+    fn server(&self, host: HostId) -> Option<usize> {
+        match host {
+            HostId::A => Some(self.first),
+            HostId::B => Some(1 - self.first),
+            HostId::W => Some(WITNESS),
+            HostId::C => Some(CLIENT),
+            _ => None,
         }
     }
 
     fn servers(&self, who: Selector) -> Vec<usize> {
-        let primary = || self.faults.primary(self.site);
-        match who {
-            Selector::Host(HostId::A) => vec![self.first],
-            Selector::Host(HostId::B) => vec![1 - self.first],
-            Selector::Host(HostId::W) | Selector::CurrentWitness => vec![WITNESS],
-            Selector::Host(HostId::C) => vec![CLIENT],
-            Selector::Host(_) | Selector::Spare => Vec::new(),
-            Selector::Group(bits) => {
-                Selector::members(bits).flat_map(|it| self.servers(Selector::Host(it))).collect()
-            }
-            Selector::Primary => primary().into_iter().collect(),
-            Selector::Secondary => primary().map(|node| 1 - node).into_iter().collect(),
-            Selector::SyncTarget => {
-                let syncs = |node: &usize| self.shows(*node, State::Second, Some(Phase::Transient));
-                NODES.into_iter().filter(syncs).collect()
-            }
-            Selector::Nodes => NODES.into(),
-            Selector::Others => (0..=WITNESS).collect(),
-            Selector::All => (0..=CLIENT).collect(),
-        }
+        self.hosts(who, &[]).into_iter().filter_map(|host| self.server(host)).collect()
     }
 
-    fn pairs(&self, from: Selector, to: Selector, both: bool) -> Result<Vec<(usize, usize)>> {
-        let (from, mut to) = (self.servers(from), self.servers(to));
-        to.retain(|it| !from.contains(it));
-        let pairs = from.iter().flat_map(|from| to.iter().map(move |to| (*from, *to)));
-        let pairs: Vec<_> =
-            pairs.flat_map(|(a, b)| [(a, b), if both { (b, a) } else { (a, b) }]).collect();
+    fn links(&self, from: Selector, to: Selector, both: bool) -> Result<Vec<(usize, usize)>> {
+        let hosts = self.pairs(from, to, both).into_iter();
+        let pairs = Vec::from_iter(hosts.filter_map(|(a, b)| self.server(a).zip(self.server(b))));
         ensure!(!pairs.is_empty(), "the step names no link that exists now");
         Ok(pairs)
     }
@@ -236,19 +269,19 @@ impl ScriptedRun<'_, '_> {
         let lasting = (None, resume);
         match *action {
             PlanAction::Cut { from, to, both, .. } => {
-                self.lose(self.pairs(from, to, both)?, 1_000_000)
+                self.lose(self.links(from, to, both)?, 1_000_000)
             }
             PlanAction::Heal { from, to, both } => {
-                self.faults.lose(self.site, &self.pairs(from, to, both)?, 0)
+                self.faults.lose(self.site, &self.links(from, to, both)?, 0)
             }
             PlanAction::Weather { from, to, both, weather, span, .. } => {
-                let pairs = self.pairs(from, to, both)?;
+                let pairs = self.links(from, to, both)?;
                 self.lose(pairs.clone(), weather.loss_ppm)?;
                 self.ends.extend(span.map(|span| (self.after(span), FaultEnd::Loss(pairs))));
                 Ok(())
             }
             PlanAction::HealAll => self.faults.inject(self.site, ServerFault::Heal),
-            PlanAction::Isolate(who) => self.lose(self.pairs(who, Selector::All, true)?, 1_000_000),
+            PlanAction::Isolate(who) => self.lose(self.links(who, Selector::All, true)?, 1_000_000),
             PlanAction::PowerCut { who, back_after, .. } => {
                 self.each(who, |server| ServerFault::PowerCut { server }, (back_after, power_on))
             }
@@ -275,76 +308,41 @@ impl ScriptedRun<'_, '_> {
                 self.ends.clear();
                 self.faults.inject(self.site, ServerFault::Repair)
             }
-            _ => self.judge(action),
+            _ => Ok(()),
         }
     }
+}
 
-    fn judge(&mut self, action: &PlanAction) -> Result<()> {
-        let wrong = |run: &Self, all: &[Condition]| all.iter().copied().find(|it| !run.holds(*it));
-        let (conditions, has_failed) = match action {
-            PlanAction::Expect { conditions, within, .. } => {
-                let is_done = |run: &Self| Ok(wrong(run, conditions).is_none());
-                (conditions, !self.wait(self.after(*within), is_done)?)
-            }
-            PlanAction::Hold { conditions, span } => {
-                let is_broken = |run: &Self| Ok(wrong(run, conditions).is_some());
-                (conditions, self.wait(self.after(*span), is_broken)?)
-            }
-            _ => return Ok(()),
-        };
-        ensure!(
-            !has_failed,
-            "{} false, with a as {}\n{}",
-            wrong(self, conditions).map_or("a condition was".to_owned(), |it| format!("`{it}` is")),
-            self.site.servers.name(self.first),
-            self.site.situation()
-        );
-        Ok(())
+impl ScenarioMachines for ScriptedRun<'_, '_> {
+    fn setup(&self) -> &ClusterSetup {
+        &self.plan.setup
     }
 
-    fn status(&self, node: usize) -> Option<ModuleStatus> {
-        let is_live = NODES.contains(&node) && self.faults.is_live(node);
-        is_live.then(|| self.site.servers.status(node, &self.site.module.name))?
+    fn status(&self, node: HostId) -> Option<ModuleStatus> {
+        let node = self.server(node).filter(|it| self.faults.is_live(*it))?;
+        self.site.servers.status(node, &self.site.module.name)
     }
 
-    fn shows(&self, node: usize, state: State, phase: Option<Phase>) -> bool {
-        let status = self.status(node);
-        status.is_some_and(|it| it.state == state && phase.is_none_or(|phase| it.phase == phase))
+    fn runs(&self, node: HostId) -> bool {
+        let node = self.server(node).filter(|it| self.faults.is_live(*it));
+        node.is_some_and(|node| !self.site.processes(node).is_empty())
     }
 
-    fn runs(&self, node: usize) -> bool {
-        !self.faults.has(node, LastingFault::Frozen) && !self.site.processes(node).is_empty()
+    fn holds_address(&self, node: HostId) -> bool {
+        self.status(node).is_some_and(|it| it.address_held)
     }
 
-    fn holds(&self, condition: Condition) -> bool {
-        let every = |who, test: &dyn Fn(usize) -> bool| {
-            let servers = self.servers(who);
-            !servers.is_empty() && servers.into_iter().all(test)
-        };
-        let is_ready = |node| self.status(node).is_some_and(|it| it.phase == Phase::Ready);
-        match condition {
-            Condition::State(who, state, phase) => every(who, &|it| self.shows(it, state, phase)),
-            Condition::Runs(who) => every(who, &|node| self.runs(node)),
-            Condition::Idle(who) => every(who, &|node| !self.runs(node)),
-            Condition::HoldsAddress(who) => {
-                every(who, &|node| self.status(node).is_some_and(|it| it.address_held))
-            }
-            Condition::Waits(who, word) => every(who, &|node| {
-                let status = self.status(node).filter(|it| it.state == State::Wait);
-                status.and_then(|it| it.wait).is_some_and(|reason| word.is_for(&reason))
-            }),
-            Condition::PrimaryServes => {
-                let last = self.site.record().calls.acknowledged.last().map(|(_, at)| *at);
-                self.faults.primary(self.site).is_some_and(is_ready)
-                    && last.is_some_and(|at| at.elapsed() < SILENCE_MAX)
-            }
-            Condition::NobodyServes => !NODES.into_iter().any(|node| self.runs(node)),
-            Condition::InSync => self.site.is_whole(),
-            Condition::CopiesIdentical => {
-                self.site.module.servers.data.is_empty()
-                    || self.site.is_whole() && self.site.havre(0, "verify").is_ok()
-            }
-            _ => false,
-        }
+    fn acknowledges(&self, _node: HostId) -> bool {
+        let record = self.site.record();
+        record.calls.acknowledged.last().is_some_and(|(_, at)| at.elapsed() < SILENCE_MAX)
+    }
+
+    fn has_identical_copies(&self) -> bool {
+        self.site.module.servers.data.is_empty()
+            || self.site.is_whole() && self.site.havre(0, "verify").is_ok()
+    }
+
+    fn holds_on(&self, _node: HostId, condition: Condition) -> bool {
+        unreachable!("`obstacle` refuses `{condition}`")
     }
 }

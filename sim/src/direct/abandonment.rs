@@ -17,6 +17,7 @@ use super::{
 };
 use crate::{
     chance::{Chance, DrawPurpose},
+    conditions::ScenarioMachines,
     disk::DiskFaults,
     expect::{Condition, Property},
     net::HostId,

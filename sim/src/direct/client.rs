@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use crate::{
     api::Request,
     chance::{Chance, DrawPurpose},
+    conditions::ScenarioMachines,
     direct::{DirectEngine, event::SimulatedEvent, machine::Daemon, os::ApplicationState},
     disk::Block,
     fact::Fact,

@@ -1,56 +1,29 @@
-//! Evaluates the conditions of a scenario, and resolves selectors such as `primary` to hosts.
+//! Reports the state of the simulated machines to the conditions of a scenario.
 
 use havre_core::{
     effect::{ModuleRecord, WitnessRecord},
     generation::CopyState,
-    status::{Phase, State},
+    members::BucketSet,
+    status::{ModuleStatus, Phase, State},
 };
 
 use crate::{
+    conditions::ScenarioMachines,
     direct::{DirectEngine, MODULE, os::ApplicationState, witness::WITNESS_FILE},
     expect::Condition,
     net::HostId,
     oracle::ObservedCluster,
-    plan::Selector,
+    plan::ClusterSetup,
     time::micros,
 };
 
-impl DirectEngine<'_> {
-    /// Returns the hosts that `selector` currently matches, except the hosts in `not` (the other
-    /// side of a network cut). If the selector names a single host, that host is always returned.
-    pub(super) fn hosts(&self, selector: Selector, not: &[HostId]) -> Vec<HostId> {
-        let all: Vec<HostId> = match selector {
-            Selector::Host(host) => return vec![host],
-            Selector::Group(bits) => {
-                let everybody = self.plan.setup.everybody();
-                Selector::members(bits).filter(|host| everybody.contains(host)).collect()
-            }
-            Selector::Primary => self.primary().into_iter().collect(),
-            Selector::Secondary => {
-                self.primary().and_then(|it| self.roster.peer_of(it)).into_iter().collect()
-            }
-            Selector::Spare => self.roster.spares(),
-            Selector::CurrentWitness => self.current_witness().into_iter().collect(),
-            Selector::SyncTarget => self
-                .plan
-                .setup
-                .mirror_nodes()
-                .filter(|host| self.shows(*host, State::Second, Some(Phase::Transient)))
-                .collect(),
-            Selector::Others => {
-                let everybody = self.plan.setup.everybody();
-                everybody.into_iter().filter(|host| *host != HostId::C).collect()
-            }
-            Selector::Nodes if self.plan.setup.farm.is_none() => self.pair().to_vec(),
-            Selector::Nodes => self.plan.setup.nodes(),
-            Selector::All => self.plan.setup.everybody(),
-        };
-        all.into_iter().filter(|host| !not.contains(host)).collect()
+impl ScenarioMachines for DirectEngine<'_> {
+    fn setup(&self) -> &ClusterSetup {
+        &self.plan.setup
     }
 
-    /// Returns the first node whose application is starting or running.
-    pub(super) fn primary(&self) -> Option<HostId> {
-        self.plan.setup.nodes().into_iter().find(|host| self.runs(*host))
+    fn status(&self, node: HostId) -> Option<ModuleStatus> {
+        self.module(node)
     }
 
     fn runs(&self, host: HostId) -> bool {
@@ -59,24 +32,14 @@ impl DirectEngine<'_> {
             && matches!(machine.os.app, ApplicationState::Starting | ApplicationState::Runs)
     }
 
-    fn serves(&self, host: HostId) -> bool {
-        let machine = &self.machines[host.index()];
-        machine.is_live()
-            && machine.os.app == ApplicationState::Runs
-            && machine.os.address
-            && (self.shows(host, State::Prim, Some(Phase::Ready))
-                || self.shows(host, State::Alone, Some(Phase::Ready)))
+    fn holds_address(&self, node: HostId) -> bool {
+        self.machines[node.index()].os.address
     }
 
-    pub(super) fn shows(&self, host: HostId, state: State, phase: Option<Phase>) -> bool {
-        let shown = match self.machines[host.index()].node() {
-            Some(daemon) => daemon.node.shown(MODULE),
-            None => self.hosted_shows(host),
-        };
-        shown.is_some_and(|(is, colour)| is == state && phase.is_none_or(|p| p == colour))
-    }
-
-    fn acks_flow(&self, host: HostId) -> bool {
+    fn acknowledges(&self, host: HostId) -> bool {
+        if self.machines[host.index()].os.app != ApplicationState::Runs {
+            return false;
+        }
         let every = micros(self.plan.setup.load.every);
         if !self.client.on || every == 0 || !self.plan.setup.replicated {
             return true;
@@ -90,6 +53,59 @@ impl DirectEngine<'_> {
         self.witness_of(self.primary().unwrap_or(self.pair()[0]))
     }
 
+    fn has_identical_copies(&self) -> bool {
+        let [one, other] = self.pair();
+        (0..self.plan.setup.load.blocks)
+            .all(|block| self.content(one, block) == self.content(other, block))
+    }
+
+    fn holds_on(&self, node: HostId, condition: Condition) -> bool {
+        match condition {
+            Condition::FurtherState(module, _, state, phase) => {
+                self.further_shows((node, module), state, phase)
+            }
+            Condition::Refused(_) => self.control.refused[node.index()],
+            Condition::WriteRefused(_) => self.control.wrote[node.index()] == Some(false),
+            Condition::ServesIfItMay(_) => {
+                !self.may_serve(node) || self.holds(Condition::PrimaryServes)
+            }
+            Condition::Connected(_) => self.is_connected(node),
+            Condition::NeverStopped(_) => {
+                self.runs(node) && self.control.app_starts[node.index()] == 1
+            }
+            _ => unreachable!("`holds` evaluates `{condition}`"),
+        }
+    }
+
+    fn shown(&self, node: HostId) -> Option<(State, Phase)> {
+        match self.machines[node.index()].node() {
+            Some(daemon) => daemon.node.shown(MODULE),
+            None => self.hosted_shows(node),
+        }
+    }
+
+    fn buckets(&self, node: HostId) -> BucketSet {
+        self.taken_by(node)
+    }
+
+    fn placed(&self) -> Vec<HostId> {
+        if self.plan.setup.farm.is_some() { self.plan.setup.nodes() } else { self.pair().to_vec() }
+    }
+
+    fn peer_of(&self, node: HostId) -> Option<HostId> {
+        self.roster.peer_of(node)
+    }
+
+    fn spares(&self) -> Vec<HostId> {
+        self.roster.spares()
+    }
+
+    fn members_agree(&self) -> bool {
+        self.roster.agrees()
+    }
+}
+
+impl DirectEngine<'_> {
     pub(super) fn witness_record(&self) -> Option<WitnessRecord> {
         self.record_of_witness(self.current_witness()?)
     }
@@ -110,81 +126,5 @@ impl DirectEngine<'_> {
         let node = self.machines[host.index()].node();
         let is_gone = node.is_some_and(|daemon| daemon.volume.holds_foreign_data());
         self.plan.setup.failover && on_record && !is_gone && self.record(host).is_some_and(whole)
-    }
-
-    /// Returns whether every bucket of a farm is served by exactly one node.
-    fn shares_whole(&self) -> bool {
-        let nodes = self.plan.setup.nodes();
-        let taken: Vec<_> = nodes.into_iter().map(|host| self.taken_by(host)).collect();
-        havre_core::members::buckets()
-            .all(|bucket| taken.iter().filter(|set| set.contains(bucket)).count() == 1)
-    }
-
-    /// Returns whether `condition` holds now.
-    pub(super) fn holds(&self, condition: Condition) -> bool {
-        let every = |who: Selector, test: &dyn Fn(HostId) -> bool| {
-            let hosts = self.hosts(who, &[]);
-            !hosts.is_empty() && hosts.into_iter().all(test)
-        };
-        match condition {
-            Condition::State(who, state, phase) => every(who, &|h| self.shows(h, state, phase)),
-            Condition::FurtherState(module, who, state, phase) => {
-                every(who, &|host| self.further_shows((host, module), state, phase))
-            }
-            Condition::PrimaryServes => {
-                let serving: Vec<HostId> =
-                    self.plan.setup.mirror_nodes().filter(|host| self.serves(*host)).collect();
-                matches!(serving.as_slice(), [host] if self.acks_flow(*host))
-            }
-            Condition::NobodyServes => {
-                !self.plan.setup.nodes().into_iter().any(|host| self.runs(host))
-            }
-            Condition::BothServe => {
-                self.plan.setup.mirror_nodes().filter(|it| self.serves(*it)).count() > 1
-            }
-            Condition::Runs(who) => every(who, &|host| self.runs(host)),
-            Condition::Idle(who) => every(who, &|host| !self.runs(host)),
-            Condition::HoldsAddress(who) => every(who, &|h| self.machines[h.index()].os.address),
-            Condition::CopiesIdentical => {
-                let [one, other] = self.pair();
-                (0..self.plan.setup.load.blocks)
-                    .all(|block| self.content(one, block) == self.content(other, block))
-            }
-            Condition::MembersAgree => self.roster.agrees(),
-            Condition::InSync => self.plan.setup.mirror_nodes().any(|host| {
-                let is_second = |peer| self.shows(peer, State::Second, Some(Phase::Ready));
-                self.shows(host, State::Prim, Some(Phase::Ready))
-                    && self.roster.peer_of(host).is_some_and(is_second)
-            }),
-            Condition::Waits(who, word) => every(who, &|host| {
-                self.module(host).is_some_and(|module| {
-                    module.state == State::Wait
-                        && module.wait.as_ref().is_some_and(|reason| word.is_for(reason))
-                })
-            }),
-            Condition::Refused(who) => every(who, &|host| self.control.refused[host.index()]),
-            Condition::WriteRefused(who) => {
-                every(who, &|host| self.control.wrote[host.index()] == Some(false))
-            }
-            Condition::ServesIfItMay(who) => {
-                every(who, &|host| !self.may_serve(host) || self.holds(Condition::PrimaryServes))
-            }
-            Condition::SharesWhole => self.shares_whole(),
-            Condition::SharesEven => {
-                let nodes = self.plan.setup.nodes().into_iter();
-                let up = nodes.filter(|host| self.shows(*host, State::Up, Some(Phase::Ready)));
-                let shares: Vec<u32> = up.map(|host| self.taken_by(host).len()).collect();
-                let (least, most) = (shares.iter().min(), shares.iter().max());
-                let spread = most.copied().unwrap_or(0) - least.copied().unwrap_or(0);
-                self.shares_whole() && spread <= if shares.len() <= 7 { 1 } else { 2 }
-            }
-            Condition::Share(who, share) => {
-                every(who, &|host| self.taken_by(host).len() == u32::from(share))
-            }
-            Condition::Connected(who) => every(who, &|host| self.is_connected(host)),
-            Condition::NeverStopped(who) => {
-                every(who, &|host| self.runs(host) && self.control.app_starts[host.index()] == 1)
-            }
-        }
     }
 }

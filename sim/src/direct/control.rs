@@ -5,6 +5,7 @@
 
 use crate::{
     chance::{Chance, DrawPurpose},
+    conditions::ScenarioMachines,
     direct::{
         DirectEngine,
         clock::Clock,
@@ -177,7 +178,9 @@ impl DirectEngine<'_> {
                 }
             }
             PlanAction::HealAll => self.net.heal_all(),
-            PlanAction::Isolate(who) => return self.isolate(*who),
+            PlanAction::Isolate(who) => {
+                return self.cut(self.links(*who, Selector::All, true, None));
+            }
             // The streams of the turmoil engine do not know the sizes of real blocks.
             PlanAction::Weather { weather, .. }
                 if weather.bits_per_second.is_some() && self.hosting.is_some() =>
@@ -397,20 +400,6 @@ impl DirectEngine<'_> {
         StepHits::cut(self, links)
     }
 
-    fn isolate(&mut self, who: Selector) -> StepHits {
-        let inside = self.hosts(who, &[]);
-        let mut links = Vec::new();
-        for from in &inside {
-            let everybody = self.plan.setup.everybody();
-            for to in everybody.into_iter().filter(|host| !inside.contains(host)) {
-                links.extend(
-                    (0..NETS_MAX as u8).flat_map(|net| [(net, *from, to), (net, to, *from)]),
-                );
-            }
-        }
-        self.cut(links)
-    }
-
     /// Returns the links between two groups of hosts, on the network `only` or on all networks.
     fn links(
         &self,
@@ -419,20 +408,9 @@ impl DirectEngine<'_> {
         both: bool,
         only: Option<u8>,
     ) -> Vec<DirectedLink> {
-        let from = self.hosts(from, &[]);
-        let to = self.hosts(to, &from);
-        let mut links = Vec::new();
-        for net in (0..NETS_MAX as u8).filter(|net| only.is_none_or(|only| only == *net)) {
-            for from in &from {
-                for to in to.iter().filter(|to| *to != from) {
-                    links.push((net, *from, *to));
-                    if both {
-                        links.push((net, *to, *from));
-                    }
-                }
-            }
-        }
-        links
+        let pairs = self.pairs(from, to, both);
+        let nets = (0..NETS_MAX as u8).filter(|net| only.is_none_or(|only| only == *net));
+        nets.flat_map(|net| pairs.iter().map(move |(from, to)| (net, *from, *to))).collect()
     }
 
     fn machines_of(&self, who: Selector) -> Vec<HostId> {

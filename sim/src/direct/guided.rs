@@ -13,6 +13,7 @@ use havre_core::{
 };
 
 use crate::{
+    conditions::ScenarioMachines,
     direct::{
         DirectEngine, MODULE,
         boot::{daemon_config, saved_state},

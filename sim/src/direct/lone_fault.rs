@@ -10,6 +10,7 @@ use havre_core::effect::ModuleCommand;
 
 use super::{DirectEngine, event::SimulatedEvent, os::ApplicationState};
 use crate::{
+    conditions::ScenarioMachines,
     net::HostId,
     plan::{MembersStep, PlanAction, Selector},
     time::SimTime,

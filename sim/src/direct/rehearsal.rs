@@ -7,6 +7,7 @@ use havre_core::status::{Phase, State};
 
 pub use super::waits::{OutageCause, UnavoidableWait};
 use crate::{
+    conditions::ScenarioMachines,
     direct::{DirectEngine, service::ServiceMeter},
     expect::{Condition, Property},
     net::HostId,

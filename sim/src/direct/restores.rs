@@ -32,6 +32,7 @@ use havre_core::{
 
 use self::job::SimulatedJob;
 use crate::{
+    conditions::ScenarioMachines,
     direct::DirectEngine,
     expect::{Condition, Property},
     fact::Fact,

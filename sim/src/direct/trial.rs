@@ -24,6 +24,7 @@ use havre_core::{
 
 use super::{DirectEngine, MODULE, event::SimulatedEvent};
 use crate::{
+    conditions::ScenarioMachines,
     disk::DiskFaults,
     expect::{Condition, Property},
     fact::Fact,

@@ -13,6 +13,7 @@ use havre_core::{
 
 use super::DirectEngine;
 use crate::{
+    conditions::ScenarioMachines,
     disk::DiskFaults,
     expect::Condition,
     net::{HostId, LinkProtocol},

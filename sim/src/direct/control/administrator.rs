@@ -8,6 +8,7 @@ use havre_core::{
 };
 
 use crate::{
+    conditions::ScenarioMachines,
     direct::{
         DirectEngine,
         event::{MachineInput, SimulatedEvent},

@@ -1,9 +1,9 @@
 //! Evaluates the `expect` and `hold` steps of a plan.
 
 use crate::{
+    conditions::{CheckResult, ScenarioMachines},
     direct::{DirectEngine, event::SimulatedEvent},
     oracle::ViolationSubject,
-    plan::PlanAction,
 };
 
 /// The interval between two evaluations of a condition.
@@ -12,38 +12,17 @@ const CHECK_EVERY_US: u64 = 10_000;
 impl DirectEngine<'_> {
     /// Evaluates the conditions of an `expect` or `hold` step.
     pub(in crate::direct) fn check_step(&mut self, index: usize) {
-        let plan = self.plan;
-        let waited = self.now - self.control.since[index];
-        match &plan.steps[index].action {
-            PlanAction::Expect { conditions, within, property } => {
-                let wrong = conditions.iter().find(|condition| !self.holds(**condition));
-                let Some(wrong) = wrong else { return self.prepare_step(index + 1) };
-                if waited < *within {
-                    return self
-                        .at(self.now.plus_micros(CHECK_EVERY_US), SimulatedEvent::Check(index));
-                }
-                let text =
-                    format!("`{wrong}` is not true after {within:?}: {}", self.cluster_status());
-                self.violated_by(Some(ViolationSubject::Step(index)), *property, text);
-                self.prepare_step(index + 1);
+        match self.check(&self.plan.steps[index].action, self.now - self.control.since[index]) {
+            CheckResult::Open => {
+                return self.at(self.now.plus_micros(CHECK_EVERY_US), SimulatedEvent::Check(index));
             }
-            PlanAction::Hold { conditions, span } => {
-                if let Some(wrong) = conditions.iter().find(|c| !self.holds(**c)) {
-                    let text = format!("`{wrong}` did not last: {}", self.cluster_status());
-                    self.violated_by(
-                        Some(ViolationSubject::Step(index)),
-                        crate::expect::Property::Expected,
-                        text,
-                    );
-                    return self.prepare_step(index + 1);
-                }
-                if waited >= *span {
-                    return self.prepare_step(index + 1);
-                }
-                self.at(self.now.plus_micros(CHECK_EVERY_US), SimulatedEvent::Check(index));
+            CheckResult::Met => {}
+            CheckResult::Failed(property, text) => {
+                let text = format!("{text}: {}", self.cluster_status());
+                self.violated_by(Some(ViolationSubject::Step(index)), property, text);
             }
-            _ => {}
         }
+        self.prepare_step(index + 1);
     }
 
     /// Describes the state of each node, for use in violation messages.

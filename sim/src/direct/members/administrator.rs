@@ -15,6 +15,7 @@ use havre_core::{
 
 use super::{JoinedMachine, LayoutInput, MachineRoster, members_of};
 use crate::{
+    conditions::ScenarioMachines,
     direct::{DirectEngine, MODULE, boot::MODULE_NAME, event::MachineInput, machine::Daemon},
     expect::Condition,
     fact::Fact,

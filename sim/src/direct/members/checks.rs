@@ -12,6 +12,7 @@ use havre_core::{
 
 use super::{MachineRoster, members_of};
 use crate::{
+    conditions::ScenarioMachines,
     direct::{DirectEngine, MODULE},
     expect::Property,
     net::HostId,

@@ -12,6 +12,7 @@ use havre_core::{
 
 use super::{HEALING_TURNS, PRIM, RestoreRun};
 use crate::{
+    conditions::ScenarioMachines,
     disk::{DiskArea, DiskFaults},
     expect::Condition,
     net::HostId,

@@ -11,7 +11,7 @@ use havre_core::{
 };
 
 use super::RestoreRun;
-use crate::{net::HostId, oracle::ObservedCluster as _};
+use crate::{conditions::ScenarioMachines, net::HostId, oracle::ObservedCluster as _};
 
 pub(super) struct SimulatedJob {
     sequence: RestoreSequence,
