@@ -388,12 +388,14 @@ impl<'a> ScenarioRun<'a> {
             }
         }
         let acknowledged = self.acknowledged();
+        let open = self.waiting.first().map(|(index, _)| self.plan.steps[*index].unfinished());
         let report = RunReport {
             violations: self.oracle.violations().to_vec(),
             seen: self.seen.clone(),
             idle_steps: self.idle_steps()?,
             acked: acknowledged,
             ended: now,
+            obstacle: open,
             ..RunReport::empty()
         };
         let skipped: Vec<String> = self.skipped.into_values().collect();

@@ -403,7 +403,7 @@ impl<'p> DirectEngine<'p> {
             hash: self.hash,
             ended: self.now,
             timeline: std::mem::take(&mut self.timeline),
-            obstacle: None,
+            obstacle: self.unchecked(),
         }
     }
 }

@@ -27,11 +27,13 @@ pub fn perform(engine: Engine, plan: &RunPlan, seed: u64, options: RunOptions) -
     let run = match if needs_turmoil { Engine::Turmoil } else { engine } {
         Engine::Direct => direct::run,
         Engine::Turmoil if plan.setup.modules > 1 => {
-            let obstacle = Some("several modules need the direct engine, which has no clones");
+            let obstacle =
+                Some("several modules need the direct engine, which has no clones".into());
             return RunReport { obstacle, seed, ..RunReport::empty() };
         }
         Engine::Turmoil if plan.setup.new_machines.is_some() => {
-            let obstacle = Some("membership changes need the direct engine, which has no clones");
+            let obstacle =
+                Some("membership changes need the direct engine, which has no clones".into());
             return RunReport { obstacle, seed, ..RunReport::empty() };
         }
         Engine::Turmoil => turmoil::run,
@@ -41,7 +43,9 @@ pub fn perform(engine: Engine, plan: &RunPlan, seed: u64, options: RunOptions) -
         let mut report = run(plan, seed, RunOptions { record: true, ..options });
         if plan.expect.judged().contains(&Property::CopiesEqual) {
             match files.check(&report.timeline, seed) {
-                Ok(0) => report.obstacle = Some("no operation of the file workload was possible"),
+                Ok(0) => {
+                    report.obstacle = Some("no operation of the file workload was possible".into())
+                }
                 Ok(_) => {}
                 Err(violation) => report.violations.push(violation),
             }
@@ -94,14 +98,13 @@ pub fn judge(plan: &RunPlan, reports: impl IntoIterator<Item = RunReport>) -> Sc
     let mut seen: Vec<Occurrence> = Vec::new();
     let mut violated: Vec<Property> = Vec::new();
     let mut idle: Option<Vec<usize>> = None;
+    let mut obstacle = None;
     for report in reports {
         let wrong = report.violations.iter().find(|v| !plan.expect.violated.contains(&v.property));
         if let Some(violation) = wrong {
             return ScenarioResult::Violated { seed: report.seed, violation: violation.clone() };
         }
-        if let Some(obstacle) = report.obstacle {
-            return ScenarioResult::Inconclusive(obstacle.to_owned());
-        }
+        obstacle = obstacle.or_else(|| report.obstacle.clone());
         seen.extend(report.seen.iter().filter(|s| !seen.contains(s)).copied().collect::<Vec<_>>());
         violated.extend(report.violated());
         // Each step must have an effect in at least one run.
@@ -110,6 +113,9 @@ pub fn judge(plan: &RunPlan, reports: impl IntoIterator<Item = RunReport>) -> Sc
             None => these,
             Some(before) => before.into_iter().filter(|step| these.contains(step)).collect(),
         });
+    }
+    if let Some(obstacle) = obstacle {
+        return ScenarioResult::Inconclusive(obstacle);
     }
     if let Some(missing) = plan.expect.violated.iter().find(|p| !violated.contains(p)) {
         return ScenarioResult::Inconclusive(format!(

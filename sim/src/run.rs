@@ -70,7 +70,7 @@ pub struct RunReport {
     /// The facts of the run. Empty unless [`RunOptions::record`] was set.
     pub timeline: Vec<(SimTime, Fact)>,
     /// Why the run has not tested what the plan asks for.
-    pub obstacle: Option<&'static str>,
+    pub obstacle: Option<String>,
 }
 
 impl RunReport {

@@ -136,7 +136,7 @@ impl DirectEngine<'_> {
         self.control.since[index] = self.now;
         let step_hits = match &step.action {
             PlanAction::Expect { .. } | PlanAction::Hold { .. } => {
-                self.control.probes[index] = Some(StepHits::Fixed(1));
+                self.control.probes[index] = Some(StepHits::Open);
                 return self.check_step(index);
             }
             PlanAction::End => {

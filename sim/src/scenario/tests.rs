@@ -207,3 +207,17 @@ fn repetitions_and_groups_are_expanded_and_their_mistakes_are_named() {
         assert!(error.line() == 5 && error.to_string().contains(words), "{error}");
     }
 }
+
+#[track_caller]
+fn assert_inconclusive(source: &str, words: &str) {
+    let found = result(source);
+    assert!(matches!(&found, ScenarioResult::Inconclusive(it) if it.contains(words)), "{found:?}");
+}
+
+#[test]
+fn a_check_that_is_open_at_the_end_is_inconclusive() {
+    for check in ["expect = 'b ALONE', within = '60s'", "hold = 'in sync', for = '60s'"] {
+        let steps = format!("{{ at = '5s', {check} }}, {{ at = '6s', load = 'off' }}");
+        assert_inconclusive(&with_steps(&steps), "had not finished");
+    }
+}

@@ -1,5 +1,6 @@
 //! Evaluates the `expect` and `hold` steps of a plan.
 
+use super::StepHits;
 use crate::{
     conditions::{CheckResult, ScenarioMachines},
     direct::{DirectEngine, event::SimulatedEvent},
@@ -22,7 +23,14 @@ impl DirectEngine<'_> {
                 self.violated_by(Some(ViolationSubject::Step(index)), property, text);
             }
         }
+        self.control.probes[index] = Some(StepHits::Fixed(1));
         self.prepare_step(index + 1);
+    }
+
+    /// Describes something that the plan asks for, and that this run has not checked.
+    pub(in crate::direct) fn unchecked(&self) -> Option<String> {
+        let open = self.control.probes.iter().position(|it| matches!(it, Some(StepHits::Open)));
+        open.map(|index| self.plan.steps[index].unfinished())
     }
 
     /// Describes the state of each node, for use in violation messages.

@@ -3,12 +3,14 @@
 
 use crate::{direct::DirectEngine, net::HostId};
 
-/// How the hits of a step are counted. Every variant except `Fixed` reads a counter, and stores the
+/// How the hits of a step are counted. A variant that reads a counter also stores the
 /// counter's value from the moment when the step fired.
 #[derive(Debug, Clone)]
 pub(super) enum StepHits {
     /// A fixed number of hits, counted when the step fired.
     Fixed(u64),
+    /// An `expect` or `hold` step that has no result yet.
+    Open,
     /// The hits are the messages dropped on these links.
     Cut(Vec<DirectedLink>, u64),
     /// The hits are the messages sent over these links.
@@ -78,6 +80,7 @@ impl StepHits {
     pub(super) fn hits(&self, direct: &DirectEngine<'_>) -> u64 {
         match self {
             Self::Fixed(hits) => *hits,
+            Self::Open => 0,
             Self::Cut(links, before) => dropped(direct, links) - before,
             Self::Sent(links, before) => sent(direct, links) - before,
             Self::Configurations(hosts, before) => configurations(direct, hosts) - before,
