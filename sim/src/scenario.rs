@@ -23,7 +23,8 @@ use crate::{
     expect::Property,
     net::{HOSTS, HostId, NEW_MACHINES_MAX, NODES_MAX},
     plan::{
-        ClusterSetup, Expectations, FarmSetup, FurtherModule, Policy, PreferredHost, RunPlan, Start,
+        ClusterSetup, Expectations, FarmSetup, FurtherModule, PlanAction, Policy, PreferredHost,
+        RunPlan, Start,
     },
     syntax::SyntaxError,
 };
@@ -351,7 +352,13 @@ impl RawFile {
         for (condition, raw) in expect.healed.iter().zip(&self.expect.healed) {
             checks::has_module_of(condition, &setup).map_err(|it| (raw.span(), it.to_string()))?;
         }
+        // The check of `healed` begins where the file ends its timeline.
+        let end = steps.pop_if(|it| it.action == PlanAction::End && !expect.healed.is_empty());
+        let first_added = steps.len();
         frame::finish_steps(&mut steps, &expect);
+        if let Some((end, calm)) = end.zip(steps.get_mut(first_added)) {
+            calm.when = end.when;
+        }
         let plan = RunPlan {
             name: self.name,
             setup,

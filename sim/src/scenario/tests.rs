@@ -221,3 +221,10 @@ fn a_check_that_is_open_at_the_end_is_inconclusive() {
         assert_inconclusive(&with_steps(&steps), "had not finished");
     }
 }
+
+#[test]
+fn healed_is_checked_after_the_end_of_the_timeline() {
+    let source = with_steps("{ at = '5s', end = true }") + "[expect]\nhealed = ['both serve']";
+    assert!(matches!(result(&source), ScenarioResult::Violated { .. }));
+    assert_eq!(result(&source.replace("both serve", "in sync")), ScenarioResult::Passed);
+}
