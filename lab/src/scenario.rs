@@ -395,7 +395,7 @@ impl<'a> ScenarioRun<'a> {
             idle_steps: self.idle_steps()?,
             acked: acknowledged,
             ended: now,
-            obstacle: open,
+            obstacle: open.or_else(|| self.plan.expect.unchecked(|it| self.has_checked(it))),
             ..RunReport::empty()
         };
         let skipped: Vec<String> = self.skipped.into_values().collect();

@@ -363,6 +363,8 @@ impl fmt::Display for PlanStep {
 pub struct Expectations {
     /// The properties that must hold throughout every run.
     pub always: Vec<Property>,
+    /// Those of `always` that a person has listed. A run that cannot check one is inconclusive.
+    pub listed: Vec<Property>,
     /// The properties that some run must violate. They demonstrate the limits of weak quorum
     /// policies.
     pub violated: Vec<Property>,
@@ -375,6 +377,12 @@ pub struct Expectations {
 }
 
 impl RunPlan {
+    /// Returns whether an `expect` step stands for this property.
+    pub fn has_step_for(&self, wanted: Property) -> bool {
+        let mut actions = self.steps.iter().map(|step| &step.action);
+        actions.any(|it| matches!(it, PlanAction::Expect { property, .. } if *property == wanted))
+    }
+
     /// Returns whether the plan erases or restores a node's data. Only such runs give each copy a
     /// label (an identifier on its disk), because labels slow the simulation down.
     pub fn replaces_data(&self) -> bool {
@@ -386,6 +394,12 @@ impl RunPlan {
 }
 
 impl Expectations {
+    /// Describes the first listed property that is not checked.
+    pub fn unchecked(&self, is_checked: impl Fn(Property) -> bool) -> Option<String> {
+        let property = self.listed.iter().find(|it| !is_checked(**it))?;
+        Some(format!("`always` lists {property}, which this run cannot check"))
+    }
+
     /// Returns all properties that are checked, whether they must hold or must be violated.
     pub fn judged(&self) -> Vec<Property> {
         self.always.iter().chain(&self.violated).copied().collect()

@@ -114,7 +114,6 @@ struct RawFile {
     #[serde(default)]
     sim: RawSim,
     #[serde(default)]
-    #[expect(dead_code, reason = "tells readers where an exported file came from")]
     origin: Option<toml::Table>,
 }
 
@@ -440,11 +439,14 @@ impl RawFile {
         let raw = &self.expect;
         let resolved = |it: &Spanned<String>| Spanned::new(it.span(), groups.resolve(it.get_ref()));
         let violated: Vec<Property> = raw.violated.iter().map(parsed).collect::<Result<_, _>>()?;
-        let always = match &raw.always {
+        let always: Vec<_> = match &raw.always {
             Some(always) => always.iter().map(parsed).collect::<Result<_, _>>()?,
             None => Property::ALL.into_iter().filter(|p| !violated.contains(p)).collect(),
         };
+        // An exported file lists every property that was not switched off.
+        let is_listed = raw.always.is_some() && self.origin.is_none();
         Ok(Expectations {
+            listed: if is_listed { always.clone() } else { Vec::new() },
             always,
             violated,
             healed: raw

@@ -132,6 +132,17 @@ pub(super) fn copies_differ(stage: &ScenarioCluster) -> Option<String> {
 }
 
 impl ScenarioRun<'_> {
+    /// Returns whether the run, which has ended, has checked this property.
+    pub(super) fn has_checked(&self, property: Property) -> bool {
+        match property {
+            Property::CopiesEqual | Property::SharesWhole if !self.settled => false,
+            Property::CopiesEqual => self.farm.is_none(),
+            Property::AckedSurvive => self.farm.is_none() && self.load.lost(&self.stage).is_some(),
+            Property::Expected | Property::NoPanic => true,
+            _ => by_oracle(self.plan).contains(&property) || self.plan.has_step_for(property),
+        }
+    }
+
     /// Reports lost records that had been acknowledged. Also reports if the copies differ although
     /// the pair is in sync. Called at the end of the run.
     pub(super) fn judge_data(&mut self, now: SimTime) {

@@ -13,7 +13,7 @@ use havre_core::status::ModuleStatus;
 use havre_sim::{
     conditions::{CheckResult, ScenarioMachines},
     disk::{DiskArea, DiskFaults},
-    expect::Condition,
+    expect::{Condition, Property},
     net::{HostId, LinkConditions},
     plan::{ClusterSetup, DiskStep, PlanAction, PlanStep, Policy, RunPlan, Selector, Start, When},
     scenario,
@@ -21,6 +21,7 @@ use havre_sim::{
 };
 
 use super::{
+    description::ClientKind,
     driving::{InjectedFaults, ServerFault, ServerName, WITNESS},
     fitting::FittedModule,
     site::{NODES, TriedSite},
@@ -38,6 +39,11 @@ pub(super) fn load(files: &[PathBuf]) -> Result<Vec<RunPlan>> {
 /// Returns why the scenario cannot run against the module, or `None` if it can.
 pub(super) fn obstacle(plan: &RunPlan, module: &FittedModule) -> Option<String> {
     let setup = &plan.setup;
+    let is_checked = |property| match property {
+        Property::OnePrimary | Property::Expected => true,
+        Property::AckedSurvive => module.client == ClientKind::Write,
+        _ => plan.has_step_for(property),
+    };
     let why = if setup.farm.is_some() || module.is_farm() {
         "only mirrors can be tried with a scenario".to_owned()
     } else if setup.start != Start::Pair || setup.policy != Policy::Lease {
@@ -45,6 +51,8 @@ pub(super) fn obstacle(plan: &RunPlan, module: &FittedModule) -> Option<String> 
     } else if !plan.expect.violated.is_empty() || setup.needs_simulator() {
         "`violated`, `count`, `files`, `replicated` and `new_machines` need the simulator"
             .to_owned()
+    } else if let Some(why) = plan.expect.unchecked(is_checked) {
+        why
     } else {
         let step = plan.steps.iter().find(|step| !is_possible(step))?;
         format!("{step} is not possible with a real application")

@@ -228,3 +228,19 @@ fn healed_is_checked_after_the_end_of_the_timeline() {
     assert!(matches!(result(&source), ScenarioResult::Violated { .. }));
     assert_eq!(result(&source.replace("both serve", "in sync")), ScenarioResult::Passed);
 }
+
+#[test]
+fn a_listed_property_that_is_not_checked_is_inconclusive() {
+    let source = with_steps("{ at = '5s', end = true }");
+    for (table, property) in [
+        ("[farm]\nnodes = 2", "one-primary"),
+        ("[module]\nreplicated = false", "acked-survive"),
+        ("", "clients-once"),
+        ("", "comes-back"),
+        ("", "waits-end"),
+    ] {
+        let source = format!("{source}{table}\n[expect]\nalways = ['{property}']\n");
+        assert_inconclusive(&source, property);
+        assert_eq!(result(&format!("{source}[origin]")), ScenarioResult::Passed);
+    }
+}

@@ -3,7 +3,12 @@
 use super::StepHits;
 use crate::{
     conditions::{CheckResult, ScenarioMachines},
-    direct::{DirectEngine, event::SimulatedEvent},
+    direct::{
+        DirectEngine, abandonment::Abandonments, event::SimulatedEvent, timely::TimelyVerdict,
+        trial::VerdictTrials,
+    },
+    expect::Property,
+    invariants,
     oracle::ViolationSubject,
 };
 
@@ -31,6 +36,26 @@ impl DirectEngine<'_> {
     pub(in crate::direct) fn unchecked(&self) -> Option<String> {
         let open = self.control.probes.iter().position(|it| matches!(it, Some(StepHits::Open)));
         open.map(|index| self.plan.steps[index].unfinished())
+            .or_else(|| self.plan.expect.unchecked(|property| self.is_checked(property)))
+    }
+
+    fn is_checked(&self, property: Property) -> bool {
+        let (plan, is_direct) = (self.plan, self.hosting.is_none());
+        plan.has_step_for(property)
+            || match property {
+                Property::NoPanic | Property::Expected => true,
+                Property::VerdictHolds => is_direct && VerdictTrials::of(plan).is_some(),
+                Property::VerdictTimely => is_direct && TimelyVerdict::of(plan).is_some(),
+                Property::ComesBack => is_direct && Abandonments::of(plan).is_some(),
+                Property::ChangesKept => plan.setup.new_machines.is_some(),
+                Property::AckedSurvive | Property::ReadsCorrect | Property::CopiesEqual => {
+                    plan.setup.has_data()
+                }
+                Property::SharesWhole if !self.control.settled => false,
+                _ => invariants::all(plan.setup.farm.is_some())
+                    .iter()
+                    .any(|it| it.property() == property),
+            }
     }
 
     /// Describes the state of each node, for use in violation messages.
