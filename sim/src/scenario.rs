@@ -32,6 +32,7 @@ use crate::{
 mod checks;
 mod expansion;
 mod frame;
+mod names;
 mod step;
 mod text;
 
@@ -338,7 +339,7 @@ impl RawFile {
                 let step =
                     step.and_then(|it| checks::has_subject(&it.action, &checkers).map(|()| it));
                 let step = step.map_err(located)?;
-                checks::has_modules(&step.action, &setup).map_err(located)?;
+                names::check_action(&step.action, &setup).map_err(located)?;
                 steps.push(step);
                 places.push(raw.span());
             }
@@ -349,7 +350,8 @@ impl RawFile {
         }
         let expect = self.expectations(&groups)?;
         for (condition, raw) in expect.healed.iter().zip(&self.expect.healed) {
-            checks::has_module_of(condition, &setup).map_err(|it| (raw.span(), it.to_string()))?;
+            names::check_condition(*condition, &setup)
+                .map_err(|it| (raw.span(), it.to_string()))?;
         }
         // The check of `healed` begins where the file ends its timeline.
         let end = steps.pop_if(|it| it.action == PlanAction::End && !expect.healed.is_empty());

@@ -20,9 +20,8 @@ use toml::Spanned;
 
 use super::{SpannedError, SpannedText, span_of};
 use crate::{
-    expect::Condition,
     plan::{CheckCommand, CheckStep, PlanAction, RestartLimitSetup},
-    plan::{ClusterSetup, FurtherModule},
+    plan::ClusterSetup,
     syntax::SyntaxError,
 };
 
@@ -199,38 +198,14 @@ pub(super) fn has_subject(
     Err(SyntaxError::Invalid(format!("no checker has the resource `{what}`; {remedy}")))
 }
 
-/// Fails if `action` needs a further module, or changing members, and the scenario has none.
-pub(super) fn has_modules(action: &PlanAction, setup: &ClusterSetup) -> Result<(), SyntaxError> {
-    match action {
-        PlanAction::Members { .. } if setup.new_machines.is_none() => {
-            Err("`members` needs `new_machines` in [nodes], which may be 0".into())
-        }
-        PlanAction::FurtherCommand { module, .. } => has_module(*module, setup),
-        PlanAction::Expect { conditions, .. } | PlanAction::Hold { conditions, .. } => {
-            conditions.iter().try_for_each(|condition| has_module_of(condition, setup))
-        }
-        _ => Ok(()),
-    }
-}
-
 /// Fails if a checker observes a further module that a scenario with several modules does not have.
 pub(super) fn watch_known_modules(all: &[RawCheck], of: &ClusterSetup) -> Result<(), SpannedError> {
     for check in all.iter().filter(|check| check.kind.get_ref() == "module" && of.modules > 1) {
-        let known = check.ident.parse().map_or(Ok(()), |module| has_module(module, of));
+        let known =
+            check.ident.parse().map_or(Ok(()), |module| super::names::has_module(module, of));
         known.map_err(|error| (check.kind.span(), error.to_string()))?;
     }
     Ok(())
-}
-
-pub(super) fn has_module_of(of: &Condition, setup: &ClusterSetup) -> Result<(), SyntaxError> {
-    if let Condition::FurtherState(module, ..) = of { has_module(*module, setup) } else { Ok(()) }
-}
-
-fn has_module(module: FurtherModule, setup: &ClusterSetup) -> Result<(), SyntaxError> {
-    if setup.further_modules().any(|known| known == module) {
-        return Ok(());
-    }
-    Err(SyntaxError::Invalid(format!("there is no module {module}; raise `count` in [module]")))
 }
 
 /// Parses the command of an `ask` step, such as `custom.x down` or `errd off`.

@@ -244,3 +244,18 @@ fn a_listed_property_that_is_not_checked_is_inconclusive() {
         assert_eq!(result(&format!("{source}[origin]")), ScenarioResult::Passed);
     }
 }
+
+#[test]
+fn hosts_and_conditions_that_the_cluster_lacks_are_errors() {
+    for (step, words) in [
+        ("{ hold = 'n5 idle', for = '1s' }", "`n5` is not possible"),
+        ("{ expect = 'c idle' }", "`c` is not possible"),
+        ("{ cut = 'a | b+n9' }", "`n9` is not possible"),
+        ("{ power_cut = 'c' }", "`c` is not possible"),
+        ("{ order = 'w', do = 'stop' }", "`w` is not possible"),
+        ("{ expect = 'a share 0' }", "needs a farm"),
+    ] {
+        let text = error(&with_steps(step));
+        assert!(text.starts_with("x.toml:5:") && text.contains(words), "{text}");
+    }
+}
