@@ -377,6 +377,14 @@ pub struct Expectations {
 }
 
 impl RunPlan {
+    /// Returns whether the first checks after a step test for a refusal. Otherwise a refused
+    /// command has had no effect.
+    pub fn expects_refusal_of(&self, step: usize) -> bool {
+        let later = self.steps.iter().skip(step).map(|it| it.action.conditions());
+        let checks = later.skip_while(|it| it.is_empty()).take_while(|it| !it.is_empty());
+        checks.flatten().any(|it| matches!(it, Condition::Refused(_)))
+    }
+
     /// Returns whether an `expect` step stands for this property.
     pub fn has_step_for(&self, wanted: Property) -> bool {
         let mut actions = self.steps.iter().map(|step| &step.action);

@@ -158,8 +158,10 @@ impl ScenarioRun<'_> {
                 return Ok(HitCounter::Scripts(hosts, before));
             }
             PlanAction::Command { who, command } => {
-                return self
-                    .each(*who, None, DueAction::Return, |run, host| run.command(host, *command));
+                return self.each(*who, None, DueAction::Return, |run, host| {
+                    Ok(run.command(host, *command)?
+                        && (!run.refused[&host] || run.plan.expects_refusal_of(index)))
+                });
             }
             PlanAction::Check { who, what, to } => {
                 return self.change_subject(index, *who, what, *to);

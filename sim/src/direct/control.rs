@@ -20,6 +20,7 @@ use crate::{
 };
 
 mod administrator;
+mod commands;
 mod expectations;
 mod hits;
 
@@ -38,6 +39,7 @@ pub(super) struct PlanProgress {
     probes: Vec<Option<StepHits>>,
     /// The time at which each step fired. `expect` and `hold` steps measure their duration from it.
     since: Vec<SimTime>,
+    commands: commands::StepCommands,
     /// For each host, the index of a pending step that will cut the power during the host's next
     /// disk operation.
     pub(super) power_cut_in_write: Vec<Option<usize>>,
@@ -71,6 +73,7 @@ impl PlanProgress {
             since: vec![SimTime::ZERO; plan.steps.len()],
             power_cut_in_write: vec![None; hosts],
             slowed: 0,
+            commands: Default::default(),
             refused: vec![false; hosts],
             wrote: vec![None; hosts],
             app_starts: vec![0; hosts],
@@ -237,32 +240,39 @@ impl DirectEngine<'_> {
                 StepHits::scripts(self, hosts)
             }
             PlanAction::Command { who, command } => {
-                self.each(*who, |direct, host| direct.works(host, MachineInput::Command(*command)))
+                self.send_commands(index, *who, |direct, host| {
+                    direct.works(host, MachineInput::Command(*command))
+                })
             }
             PlanAction::FurtherCommand { who, module, command } => {
-                self.each(*who, |direct, host| {
+                self.send_commands(index, *who, |direct, host| {
                     direct.works(host, MachineInput::FurtherCommand(*module, *command));
                 })
             }
-            PlanAction::Reinstall(who) => {
-                self.each(*who, |direct, host| direct.works(host, MachineInput::Reinstall))
-            }
+            PlanAction::Reinstall(who) => self.send_commands(index, *who, |direct, host| {
+                direct.works(host, MachineInput::Reinstall)
+            }),
             PlanAction::Clone { who, has_taken_name, span } => {
                 self.each_hit(*who, |direct, at| direct.clone_machine(at, *has_taken_name, *span))
             }
-            PlanAction::CommandBy { who, command } => self
-                .each(*who, |direct, host| direct.works(host, MachineInput::CommandBy(*command))),
+            PlanAction::CommandBy { who, command } => {
+                self.send_commands(index, *who, |direct, host| {
+                    direct.works(host, MachineInput::CommandBy(*command))
+                })
+            }
             PlanAction::Check { who, what, to } => {
                 self.each_hit(*who, |direct, host| direct.subject_changes(host, what, *to))
             }
             PlanAction::Ask { who, what } => {
-                self.each(*who, |direct, host| direct.ask_about_checks(host, what))
+                self.send_commands(index, *who, |direct, host| direct.ask_about_checks(host, what))
             }
-            PlanAction::Members { who, step, also_removed } => self
-                .each_hit(*who, |direct, host| {
-                    direct.members_step(host, *step, *also_removed).is_some()
-                }),
-            PlanAction::Write(who) => self.each(*who, Self::write_without_client),
+            PlanAction::Members { who, step, also_removed } => {
+                self.request_change(index, *who, *step, *also_removed)
+            }
+            PlanAction::Write(who) => self.each_hit(*who, |direct, host| {
+                direct.write_without_client(host);
+                direct.machines[host.index()].powered
+            }),
             _ => StepHits::Fixed(1),
         }
     }

@@ -8,7 +8,7 @@
 use std::{collections::BTreeMap, net::SocketAddr, rc::Rc};
 
 use havre_core::{
-    effect::{Answer, Command, ModuleCommand, NodeInput, Outcome, Record},
+    effect::{Command, ModuleCommand, NodeInput, Outcome, Record},
     ids::{Incarnation, LinkId, OpId},
     status::{NodeStatus, Phase, State},
 };
@@ -356,11 +356,7 @@ impl DirectEngine<'_> {
             DaemonRequest::Serves => self.resume_application(host),
             DaemonRequest::Told(volume_event) => self.fact(Fact::VolumeTold(host, volume_event)),
             DaemonRequest::Called { id, answer } => self.answered(host, id, answer),
-            DaemonRequest::Answered(Answer::Refused(why)) => {
-                self.control.refused[host.index()] = true;
-                self.fact(Fact::Refused(host, why.to_string()));
-            }
-            DaemonRequest::Answered(_) => {}
+            DaemonRequest::Answered(answer) => self.command_answered(host, &answer),
             DaemonRequest::Disk { id, op } => {
                 let submitted = self.machines[host.index()].disk.submit(self.now, op);
                 if let Some(daemon) = self.hosted(host) {

@@ -133,12 +133,7 @@ impl DirectEngine<'_> {
             Effect::Answer { request: DRIVER_REQUEST, answer } => {
                 self.roster.is_accepted = answer == Answer::Accepted;
             }
-            Effect::Answer { request: _, answer } => {
-                if let Answer::Refused(why) = answer {
-                    self.control.refused[host.index()] = true;
-                    self.fact(Fact::Refused(host, why.to_string()));
-                }
-            }
+            Effect::Answer { request: _, answer } => self.command_answered(host, &answer),
             Effect::Probe { op, module: _, checker, what: _, limit } => {
                 self.probe(host, op, checker, limit.map(micros));
             }

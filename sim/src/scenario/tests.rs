@@ -259,3 +259,20 @@ fn hosts_and_conditions_that_the_cluster_lacks_are_errors() {
         assert!(text.starts_with("x.toml:5:") && text.contains(words), "{text}");
     }
 }
+
+#[test]
+fn a_command_that_is_lost_or_refused_has_no_effect_unless_the_refusal_is_expected() {
+    let steps = |more| with_steps(&format!("{{ at = '5s', power_cut = 'b' }}, {more}"));
+    let swap = "{ after = '5s', order = 'a', do = 'swap' }";
+    let expected = format!("{swap}, {{ expect = 'a refused' }}");
+    for step in [
+        swap,
+        "{ order = 'b', do = 'prim force' }, { calm = true }, { after = '9s', end = true }",
+        "{ ask = 'b', do = 'errd off' }",
+        "{ reinstall = 'a' }",
+        "{ write = 'b' }",
+    ] {
+        assert_inconclusive(&steps(step), "had no effect");
+    }
+    assert_eq!(result(&steps(&expected)), ScenarioResult::Passed);
+}

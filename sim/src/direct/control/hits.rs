@@ -11,6 +11,8 @@ pub(super) enum StepHits {
     Fixed(u64),
     /// An `expect` or `hold` step that has no result yet.
     Open,
+    /// The step with this index has a hit if a node accepts its command.
+    Command(usize),
     /// The hits are the messages dropped on these links.
     Cut(Vec<DirectedLink>, u64),
     /// The hits are the messages sent over these links.
@@ -81,6 +83,7 @@ impl StepHits {
         match self {
             Self::Fixed(hits) => *hits,
             Self::Open => 0,
+            Self::Command(step) => direct.control.commands.effective.contains(step).into(),
             Self::Cut(links, before) => dropped(direct, links) - before,
             Self::Sent(links, before) => sent(direct, links) - before,
             Self::Configurations(hosts, before) => configurations(direct, hosts) - before,

@@ -172,7 +172,7 @@ impl DirectEngine<'_> {
 
     pub(super) fn change_refused(&mut self, host: HostId, why: String) {
         self.roster.is_switchover_advised = why.contains("switch it over");
-        self.control.refused[host.index()] = true;
+        self.note_refused_change(host);
         self.fact(Fact::Refused(host, why));
     }
 
