@@ -252,6 +252,14 @@ impl Network {
         self.is_open(0, from, to) && self.weather(0, from, to).drops != Some(LinkProtocol::Tcp)
     }
 
+    /// Counts a hit if a fault blocks a request whose segments are not simulated.
+    pub fn count_blocked_tcp(&mut self, from: HostId, to: HostId) {
+        if self.arrives(0, from, to) && !self.carries_tcp(from, to) {
+            let slot = self.slot(0, from, to);
+            self.links[slot].hits.sent += 1;
+        }
+    }
+
     /// Like [`Self::arrives`], for a TCP segment.
     pub fn segment_arrives(&mut self, from: HostId, to: HostId) -> bool {
         self.arrives(0, from, to) && self.carries_tcp(from, to)

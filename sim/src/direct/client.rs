@@ -84,6 +84,10 @@ impl DirectEngine<'_> {
             // A client that asks for nothing sees no outage.
             return self.service.last.iter_mut().for_each(|last| *last = now);
         }
+        for host in self.plan.setup.mirror_nodes().filter(|it| machines[it.index()].os.address) {
+            self.net.count_blocked_tcp(HostId::C, host);
+            self.net.count_blocked_tcp(host, HostId::C);
+        }
         if !self.plan.setup.has_data() {
             if self.plan.setup.mirror_nodes().any(|host| self.serves_clients(host)) {
                 self.service.served(now);

@@ -366,8 +366,12 @@ impl DirectEngine<'_> {
             let machine = &mut self.machines[host.index()];
             match fault {
                 DiskStep::Faults(faults) => {
+                    let is_unchanged = machine.disk.faults == *faults;
                     self.set_disk_faults(*host, *faults);
                     self.undo_later(index, *host, span);
+                    if is_unchanged {
+                        continue;
+                    }
                 }
                 DiskStep::Rot => self.rot(*host),
                 DiskStep::BackUp => machine.disk.back_up(self.now),
@@ -382,7 +386,9 @@ impl DirectEngine<'_> {
             done += 1;
         }
         match fault {
-            DiskStep::Faults(_) => StepHits::disks(self, hosts, false),
+            DiskStep::Faults(faults) if *faults != DiskFaults::default() => {
+                StepHits::disks(self, hosts, false)
+            }
             DiskStep::Rot => StepHits::disks(self, hosts, true),
             _ => StepHits::Fixed(done),
         }

@@ -276,3 +276,16 @@ fn a_command_that_is_lost_or_refused_has_no_effect_unless_the_refusal_is_expecte
     }
     assert_eq!(result(&steps(&expected)), ScenarioResult::Passed);
 }
+
+#[test]
+fn healing_a_disk_and_blocking_the_client_are_effects() {
+    let healthy = "{ after = '5s', disk = 'b', fault = 'healthy' }";
+    assert_inconclusive(&with_steps(healthy), "had no effect");
+    for steps in [
+        &format!("{{ disk = 'b', fault = 'data fails' }}, {healthy}"),
+        "{ cut = 'a | c' }, { after = '1s', end = true }",
+        "{ weather = 'a | c', drops = 'tcp' }, { after = '1s', end = true }",
+    ] {
+        assert_eq!(result(&with_steps(steps)), ScenarioResult::Passed, "{steps}");
+    }
+}
