@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use havre_core::mutant::{self, Mutant};
 use havre_sim::{
-    command::directories::run_script,
+    command::directories::{FileScriptResult, run_script},
     files::{
         FileFault, FileRunOptions, FileRunTally, run, run_with_move,
         script::{FileScript, FileStep, PairAction},
@@ -35,7 +35,7 @@ fn every_regression_script_passes() {
     assert!(scripts().len() >= 18);
     for path in scripts() {
         let finding = run_script(&path).expect("it is a script");
-        assert!(finding.is_none(), "{}: {finding:?}", path.display());
+        assert!(matches!(finding, FileScriptResult::Passed), "{}: {finding:?}", path.display());
     }
 }
 
@@ -46,7 +46,9 @@ fn each_planted_bug_is_found_by_a_script_or_a_seed() {
         mutant::select(Some(*planted));
         let fails =
             |seed| run(&drawn(seed), FileRunOptions { seed, ..Default::default() }).is_err();
-        let is_found = scripts().iter().any(|path| run_script(path).expect("a script").is_some())
+        let is_found = scripts()
+            .iter()
+            .any(|path| matches!(run_script(path), Ok(FileScriptResult::Failed(_))))
             || (1..=500).any(fails);
         mutant::select(None);
         assert!(is_found, "{} is not found", planted.name());
@@ -157,4 +159,13 @@ fn a_peer_with_an_older_protocol_gets_equal_copies_of_files_without_hard_links()
         let ended = run(&script, FileRunOptions { protocol: 2, ..options });
         assert!(ended.is_ok(), "seed {seed}: {ended:?}");
     }
+}
+
+#[test]
+fn a_script_with_an_impossible_call_does_not_pass() {
+    let file = tempfile::NamedTempFile::new().expect("a temporary file");
+    std::fs::write(&file, "write a 0; write nosuch 0; resync").expect("it is writable");
+    let result = run_script(file.path()).expect("it is a script");
+    let FileScriptResult::Impossible(call) = result else { panic!("{result:?}") };
+    assert_eq!(call.to_string(), "write nosuch 0");
 }

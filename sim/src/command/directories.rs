@@ -9,10 +9,10 @@ use anyhow::Context as _;
 use clap::Subcommand;
 use havre_runtime::outln;
 
-use super::{VIOLATED, usage};
+use super::{INCONCLUSIVE, VIOLATED, usage};
 use crate::files::{
     FileRunOptions, run,
-    script::FileScript,
+    script::{FileScript, FileStep},
     search::{FileFinding, FileSearch},
 };
 
@@ -53,19 +53,35 @@ pub enum DirectoriesCommand {
     },
 }
 
-/// Runs a script with several seeds, and returns the first failure that it finds.
+#[derive(Debug)]
+pub enum FileScriptResult {
+    Passed,
+    Failed(FileFinding),
+    /// With every seed, some call was not possible. This is one of them.
+    Impossible(FileStep),
+}
+
+/// Runs a script with several seeds, until one of them fails.
 ///
 /// # Errors
 /// Fails if the file cannot be read or is not a valid script.
-pub fn run_script(path: &Path) -> anyhow::Result<Option<FileFinding>> {
+pub fn run_script(path: &Path) -> anyhow::Result<FileScriptResult> {
     let name = || path.display().to_string();
     let script: FileScript =
         crate::scenario::read(path).with_context(name)?.parse().with_context(name)?;
-    Ok((1..=SCRIPT_SEEDS).find_map(|seed| {
+    anyhow::ensure!(!script.0.is_empty(), "{}: the script has no steps", name());
+    let mut steps_after = Some(usize::MAX);
+    for seed in 1..=SCRIPT_SEEDS {
         let options = FileRunOptions { seed, ..FileRunOptions::default() };
-        let fault = run(&script, options).err()?;
-        Some(FileFinding { script: script.clone(), options, fault })
-    }))
+        match run(&script, options) {
+            Ok(tally) => steps_after = steps_after.min(tally.steps_after_impossible),
+            Err(fault) => {
+                return Ok(FileScriptResult::Failed(FileFinding { script, options, fault }));
+            }
+        }
+    }
+    let call = steps_after.and_then(|count| script.0.into_iter().nth_back(count));
+    Ok(call.map_or(FileScriptResult::Passed, FileScriptResult::Impossible))
 }
 
 impl DirectoriesCommand {
@@ -78,17 +94,22 @@ impl DirectoriesCommand {
             false
         };
         if let Self::Run { paths } = &self {
+            let mut otherwise = 0;
             for path in paths {
                 match run_script(path) {
-                    Ok(None) => outln!("ok      {}", path.display()),
-                    Ok(Some(finding)) => {
+                    Ok(FileScriptResult::Impossible(call)) => {
+                        outln!("inconclusive  {}: `{call}` was not possible", path.display());
+                        otherwise = INCONCLUSIVE;
+                    }
+                    Ok(FileScriptResult::Passed) => outln!("ok      {}", path.display()),
+                    Ok(FileScriptResult::Failed(finding)) => {
                         outln!("FAILED  {}", path.display());
                         report(finding);
                     }
                     Err(error) => return usage(&format!("{error:#}")),
                 }
             }
-            return code;
+            return if code == 0 { otherwise } else { code };
         }
         let makes_backups = matches!(self, Self::Fuzz { backups: true, .. });
         let options = FileRunOptions {

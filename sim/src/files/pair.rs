@@ -126,6 +126,8 @@ impl fmt::Display for FileFault {
 pub struct FileRunTally {
     /// The number of application calls that were applied or are still blocked.
     pub operations: u32,
+    /// If a call was not possible, the number of steps in the script after the first such call.
+    pub steps_after_impossible: Option<usize>,
     /// The number of resync steps.
     pub steps: u32,
     /// The number of steps in the trial resyncs that check the dirty sets.
@@ -231,7 +233,10 @@ impl FilePair {
                 }
                 FileStep::Event(event) => self.event(event),
                 FileStep::Damage(path) => self.damage(&Location::new(0, path)),
-                call => self.tally.operations += u32::from(self.primary.call(&call)),
+                call if self.primary.call(&call) => self.tally.operations += 1,
+                _ => {
+                    self.tally.steps_after_impossible.get_or_insert(self.script.len());
+                }
             }
             self.exchange();
             self.judge_copies();
