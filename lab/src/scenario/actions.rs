@@ -14,7 +14,7 @@ use havre_sim::{
     plan::{PlanAction, ScriptFault, ScriptKind, Selector},
 };
 
-use super::ScenarioRun;
+use super::{ScenarioRun, checks::TARGET};
 use crate::machines::firewall::{FrameCounts, LinkFaults, MachineLink};
 
 /// The interval between two checks of whether a module has stopped.
@@ -269,14 +269,18 @@ impl ScenarioRun<'_> {
     /// Returns every link between these pairs of hosts. If `net` is set, returns only the links on
     /// that network.
     fn links(&self, pairs: &[(HostId, HostId)], net: Option<u8>) -> Vec<MachineLink> {
+        // Whatever the checkers monitor outside the cluster is behind the router.
+        let machines = |host: HostId| {
+            let outside = self.stage.cluster.machine_named(TARGET).filter(|_| host == HostId::R);
+            self.stage.machine(host).into_iter().chain(outside)
+        };
         let mut links = Vec::new();
-        for (from, to) in pairs {
-            let (Some(from), Some(to)) = (self.stage.machine(*from), self.stage.machine(*to))
-            else {
-                continue;
-            };
-            let networks = (0..self.stage.networks).filter(|n| net.is_none_or(|net| net == *n));
-            links.extend(networks.map(|network| MachineLink { network, from, to }));
+        for network in (0..self.stage.networks).filter(|n| net.is_none_or(|net| net == *n)) {
+            for (sender, receiver) in pairs {
+                for from in machines(*sender) {
+                    links.extend(machines(*receiver).map(|to| MachineLink { network, from, to }));
+                }
+            }
         }
         links
     }
