@@ -91,6 +91,8 @@ fn a_drill_loses_nothing_and_leaves_the_application_running_if_the_secondary_can
     assert!(comes_true(|| lab.ends(0, "status", "--wait protected")["primary"] == "node1"));
 
     lab.ends(0, "fault", "failed-start node2");
+    // The verdict is still "protected", but is too young to say anything about the fault.
+    lab.ends(1, "status", "--wait protected --timeout 2s");
     let steps = lab.drill(1, "--yes --no-verify");
     assert!(
         steps.contains("Switch over to node2: FAILED")

@@ -131,6 +131,10 @@ impl InjectedFaults {
         self.lasting.contains(&(server, fault))
     }
 
+    pub(super) fn has_any(&self) -> bool {
+        !self.lasting.is_empty()
+    }
+
     /// Returns whether a server is on and not frozen.
     pub(super) fn is_live(&self, server: usize) -> bool {
         !self.has(server, LastingFault::Off) && !self.has(server, LastingFault::Frozen)

@@ -275,7 +275,7 @@ impl StatusArguments {
                 None => true,
                 Some(AwaitedService::Serving) => serves,
                 Some(AwaitedService::Protected) => {
-                    serves && status.protection == Protection::Protected
+                    serves && status.protection == Protection::Protected && !status.verdict_may_lag
                 }
             }
         };

@@ -29,6 +29,8 @@ use crate::machines::{Lab, directory::LaboratoryDirectory};
 const POLL: Duration = Duration::from_millis(10);
 /// How long a command may take to send its request, or to read the reply.
 const TRANSFER_LIMIT: Duration = Duration::from_secs(5);
+/// Havre notices any fault within this time plus a heartbeat timeout. A lost witness takes longest.
+const VERDICT_LAG_MAX: Duration = Duration::from_secs(15);
 const REQUEST_BYTES_MAX: u64 = 4_096;
 
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
@@ -53,6 +55,9 @@ pub(super) struct SessionStatus {
     pub(super) module: String,
     pub(super) address: IpAddr,
     pub(super) protection: Protection,
+    /// Whether a lasting fault is so recent that `protection` may not reflect it yet.
+    #[serde(default)]
+    pub(super) verdict_may_lag: bool,
     pub(super) primary: Option<String>,
     pub(super) servers: Vec<ServerStatus>,
     pub(super) client: Option<ClientStatus>,
@@ -91,6 +96,7 @@ struct Session<'m> {
     faults: InjectedFaults,
     site: TriedSite<'m>,
     repaired_at: Instant,
+    injected_at: Instant,
 }
 
 /// Boots the servers, and then listens on `socket` until it is told to stop or has been idle for
@@ -105,7 +111,7 @@ pub(super) fn serve(
     let mut site = TriedSite::boot(directory.path(), program, &MACHINES_AND_CLIENT, module, true)?;
     site.install()?;
     let (faults, repaired_at) = (InjectedFaults::default(), Instant::now());
-    let mut session = Session { faults, site, repaired_at };
+    let mut session = Session { faults, site, repaired_at, injected_at: repaired_at };
     let listener = UnixListener::bind(socket).with_context(|| socket.display().to_string())?;
     listener.set_nonblocking(true)?;
     let ended = session.answer_requests(&listener, idle_limit);
@@ -159,6 +165,7 @@ impl Session<'_> {
             SessionRequest::Fault(fault) => {
                 self.site.remarks.clear();
                 self.faults.inject(&mut self.site, fault)?;
+                self.injected_at = Instant::now();
                 if fault == ServerFault::Repair {
                     self.repaired_at = Instant::now();
                 }
@@ -174,6 +181,8 @@ impl Session<'_> {
         Ok(SessionStatus {
             module: site.module.name.clone(),
             address: site.module.addresses()[0],
+            verdict_may_lag: self.faults.has_any()
+                && self.injected_at.elapsed() < VERDICT_LAG_MAX + site.module.timeout,
             protection: self.protection(),
             primary: self.faults.primary(site).map(|node| site.servers.name(node).to_owned()),
             servers: (0..MACHINES_AND_CLIENT.len()).map(|server| self.server(server)).collect(),
