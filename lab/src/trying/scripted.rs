@@ -9,11 +9,11 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail, ensure};
-use havre_core::status::ModuleStatus;
+use havre_core::status::{ModuleStatus, Phase, State};
 use havre_sim::{
     conditions::{CheckResult, ScenarioMachines},
     disk::{DiskArea, DiskFaults},
-    expect::{Condition, Property},
+    expect::{Condition, Occurrence, Property},
     net::{HostId, LinkConditions},
     plan::{ClusterSetup, DiskStep, PlanAction, PlanStep, Policy, RunPlan, Selector, Start, When},
     scenario,
@@ -143,9 +143,6 @@ pub(super) fn play(site: &mut TriedSite<'_>, plan: &RunPlan) -> Result<()> {
     let faults = InjectedFaults::default();
     let first = faults.primary(site).context("there is no primary")?;
     let stretch = site.module.timeout.as_secs_f64() / plan.setup.timeout.as_secs_f64();
-    if !plan.expect.sometimes.is_empty() {
-        site.remarks.push("`sometimes` was not checked".to_owned());
-    }
     let mut run = ScriptedRun { site, plan, faults, first, stretch, ends: Vec::new(), lossy: None };
     run.play()
 }
@@ -163,7 +160,9 @@ impl ScriptedRun<'_, '_> {
             _ => StepProgress::Waiting,
         };
         let (mut progress, mut link_faults) = (Vec::from_iter(steps.iter().map(fixed)), Vec::new());
+        let mut awaited = self.plan.expect.sometimes.clone();
         'run: loop {
+            awaited.retain(|it| !self.is_happening(*it));
             let mut is_next = true;
             for (step, progress) in steps.iter().zip(&mut progress) {
                 self.watch()?;
@@ -190,7 +189,24 @@ impl ScriptedRun<'_, '_> {
             let has_hit = self.faults.dropped(self.site, &pairs)? > before;
             ensure!(has_hit, Inconclusive(format!("{step} had no effect")));
         }
-        Ok(())
+        match awaited.first() {
+            Some(it) => bail!(Inconclusive(format!("`{}` was not observed", it.name()))),
+            None => Ok(()),
+        }
+    }
+
+    /// Only the occurrences that show in a module's state can be observed.
+    fn is_happening(&self, occurrence: Occurrence) -> bool {
+        let shows =
+            |state, phase| HostId::DATA.iter().any(|it| self.shows(*it, state, Some(phase)));
+        match occurrence {
+            Occurrence::Failover => self.runs(HostId::B),
+            Occurrence::Standalone => shows(State::Alone, Phase::Ready),
+            Occurrence::Wait => shows(State::Wait, Phase::NotReady),
+            // As in the simulator, the resync that has formed the pair counts.
+            Occurrence::Resync => !self.site.module.servers.data.is_empty(),
+            _ => false,
+        }
     }
 
     fn advance(&mut self, action: &PlanAction, progress: StepProgress) -> Result<StepProgress> {
