@@ -385,10 +385,14 @@ impl RunPlan {
         checks.flatten().any(|it| matches!(it, Condition::Refused(_)))
     }
 
-    /// Returns whether an `expect` step stands for this property.
+    /// Returns whether an `expect` step stands for this property. Each of them limits a wait.
     pub fn has_step_for(&self, wanted: Property) -> bool {
-        let mut actions = self.steps.iter().map(|step| &step.action);
-        actions.any(|it| matches!(it, PlanAction::Expect { property, .. } if *property == wanted))
+        self.steps.iter().any(|step| match step.action {
+            PlanAction::Expect { property, .. } => {
+                property == wanted || wanted == Property::WaitsEnd && step.line.is_some()
+            }
+            _ => false,
+        })
     }
 
     /// Returns whether the plan erases or restores a node's data. Only such runs give each copy a

@@ -20,8 +20,8 @@ use toml::Spanned;
 
 use super::{SpannedError, SpannedText, span_of};
 use crate::{
-    plan::{CheckCommand, CheckStep, PlanAction, RestartLimitSetup},
     plan::ClusterSetup,
+    plan::{CheckCommand, CheckStep, PlanAction, RestartLimitSetup},
     syntax::SyntaxError,
 };
 
