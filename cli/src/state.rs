@@ -171,14 +171,7 @@ pub(super) fn text_of(
 fn describe(text: &mut String, module: &ModuleStatus, snapshot: &NodeSnapshot, colours: bool) {
     let (now, waits) = (snapshot.now, snapshot.waits.get(&module.name));
     let state = paint(&format!("{} {}", module.state, module.phase), module.phase, colours);
-    let mut heard = module.peers.iter().filter_map(|peer| peer.generation);
-    let is_behind = matches!(module.wait, Some(WaitReason::NotInSync | WaitReason::Diverged))
-        || module.phase == Phase::NotReady && heard.any(|it| !module.lineage.knows(it));
-    let data = match (&module.farm, module.up_to_date && !is_behind) {
-        (Some(_), _) => "",
-        (None, true) => ", data up to date",
-        (None, false) => ", data not up to date",
-    };
+    let data = currency(module);
     text.push_str(&format!("{:<16} {state}{data}\n", terminal::line(&module.name)));
     for peer in &module.peers {
         let theirs = match (peer.alive, peer.state) {
@@ -213,6 +206,24 @@ fn describe(text: &mut String, module: &ModuleStatus, snapshot: &NodeSnapshot, c
     // During a restore on either node, the lines above say what to do.
     if module.state == State::Stop && waits.is_none() && snapshot.restore(&module.name).is_none() {
         line(text, format_args!("  next           {}", next_step(module)));
+    }
+}
+
+/// Says whether this node's copy has every acknowledged write.
+fn currency(module: &ModuleStatus) -> &'static str {
+    let mut heard = module.peers.iter().filter_map(|peer| peer.generation);
+    let is_behind = matches!(module.wait, Some(WaitReason::NotInSync | WaitReason::Diverged))
+        || module.phase == Phase::NotReady && heard.any(|it| !module.lineage.knows(it));
+    // A peer that was in sync may have continued alone since its last heartbeat.
+    let is_unsure = module.phase == Phase::NotReady
+        && module.lineage.peer_in_sync
+        && module.peers.iter().any(|peer| !peer.alive)
+        && module.safeguards.as_ref().is_none_or(|it| it.replicated);
+    match (&module.farm, module.up_to_date && !is_behind) {
+        (Some(_), _) => "",
+        (None, true) if is_unsure => ", data may be outdated",
+        (None, true) => ", data up to date",
+        (None, false) => ", data not up to date",
     }
 }
 
@@ -363,6 +374,17 @@ mod tests {
             "7 files in /data/.havre/diverged/g1, not acknowledged",
         ] {
             assert!(text.contains(part), "{part:?} is missing in:\n{text}");
+        }
+    }
+
+    #[test]
+    fn a_node_that_has_lost_its_peer_does_not_vouch_for_its_copy() {
+        let module = &mut node_status(&["db"]).modules[0];
+        (module.state, module.phase, module.peers[0].alive) = (State::Wait, Phase::NotReady, false);
+        for (was_in_sync, words) in [(true, ", data may be outdated"), (false, ", data up to date")]
+        {
+            module.lineage.peer_in_sync = was_in_sync;
+            assert_eq!(currency(module), words);
         }
     }
 

@@ -17,7 +17,7 @@ use crate::{
 const TWINS: &str = "the nodes reach two different copies of the witness, so neither grants a \
     failover; make the witness's name lead to the primary's copy on every node, and switch the \
     other copy off; if this message stays while the other node is powered off, bring that node \
-    back, or keep it off and run `havre prim --without-witness`";
+    back, or keep it off and run `havre prim --without-witness`, which may lose its latest writes";
 
 impl Node {
     /// Returns whether the witness responds, or `None` if no module depends on a witness.
