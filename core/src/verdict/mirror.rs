@@ -262,8 +262,10 @@ fn unusable_witness(pair: [&Member<'_>; 2]) -> Option<VerdictCause> {
 /// If the application waits for an unusable witness, or for a resync that keeps failing, returns
 /// what is wrong with it.
 fn behind_symptom(cause: VerdictCause, pair: [&Member<'_>; 2]) -> VerdictCause {
-    if let VerdictCause::Waits { reason: WaitReason::NoQuorum, .. } = cause {
-        return unusable_witness(pair).unwrap_or(cause);
+    let needs_witness = matches!(cause, VerdictCause::Waits { reason: WaitReason::NoQuorum, .. })
+        || pair.into_iter().any(is_asking);
+    if let Some(problem) = unusable_witness(pair).filter(|_| needs_witness) {
+        return problem;
     }
     let is_symptom = matches!(
         cause,
@@ -277,6 +279,12 @@ fn behind_symptom(cause: VerdictCause, pair: [&Member<'_>; 2]) -> VerdictCause {
             .or(problem.map(|problem| VerdictCause::Trouble { node: member.name(), problem }))
     });
     error.unwrap_or(cause)
+}
+
+fn is_asking(member: &Member<'_>) -> bool {
+    member
+        .status()
+        .is_some_and(|it| it.state == State::Second && it.reason == StateReason::AsksForQuorum)
 }
 
 fn not_running(pair: [&Member<'_>; 2]) -> Verdict {
@@ -299,12 +307,7 @@ fn not_running(pair: [&Member<'_>; 2]) -> Verdict {
     // The application may be running on the node that is not responding, if the witness still
     // grants it the lease, or if the secondary has not got the witness's reply yet.
     let is_held = matches!(cause, VerdictCause::Waits { reason: WaitReason::LeaseHeld(_), .. });
-    let is_asking = |member: &&Member<'_>| {
-        member
-            .status()
-            .is_some_and(|it| it.state == State::Second && it.reason == StateReason::AsksForQuorum)
-    };
-    let runs_elsewhere = has_silent && (is_held || pair.iter().any(is_asking));
+    let runs_elsewhere = has_silent && (is_held || pair.into_iter().any(is_asking));
     let protection = if runs_elsewhere { Protection::Unknown } else { Protection::NotRunning };
     Verdict { choice, ..Verdict::new(protection, cause, &[]) }
 }
