@@ -91,6 +91,9 @@ pub struct Verdict {
     /// Set if the module could continue after an administrator has chosen which copy of the data to
     /// use.
     pub choice: Option<DataChoice>,
+    /// The needed module whose verdict has the remedy, if the cause lies there.
+    #[serde(default)]
+    pub dependency: Option<String>,
     /// Weaknesses that do not affect `protection`.
     pub advice: Vec<VerdictAdvice>,
 }
@@ -177,6 +180,14 @@ impl Verdict {
     fn new(protection: Protection, cause: VerdictCause, serving: &[&Member<'_>]) -> Self {
         let serving = serving.iter().map(|member| member.name()).collect();
         let responsible = cause.responsible();
-        Self { protection, cause, serving, responsible, choice: None, advice: Vec::new() }
+        Self {
+            protection,
+            cause,
+            serving,
+            responsible,
+            choice: None,
+            dependency: None,
+            advice: Vec::new(),
+        }
     }
 }

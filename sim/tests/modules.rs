@@ -233,6 +233,17 @@ fn a_mirror_replicates_beside_its_dependency_and_runs_where_that_runs() {
 }
 
 #[test]
+fn the_verdict_refers_to_a_dependency_that_is_stopped_on_the_secondary() {
+    let mut w = dependent_pair();
+    w.play("order = 'b', module = 'm2', do = 'stop'");
+    for ms in [1_000, 10_000] {
+        w.run_ms(ms);
+        let found = verdict(&w, &[A, B]);
+        assert_eq!(found.dependency.as_deref(), Some("m2"), "{found:?}");
+    }
+}
+
+#[test]
 fn two_dependencies_on_different_nodes_are_brought_together() {
     paired(TestCluster::new(ClusterSetup { modules: 3, ..dependent_setup(&["m2", "m3"]) })).play(
         r#"

@@ -42,29 +42,8 @@ pub(crate) fn of(
     module: &ModuleOverview,
 ) -> VerdictSentences {
     let verdict = &module.verdict;
-    let (mut cause, mut remedy) = finding(l, cluster_status, verdict);
-    if let (Protection::Unprotected, [only]) = (verdict.protection, &verdict.serving[..])
-        && lacks_standby(&verdict.cause)
-    {
-        cause = format!("{cause} {}", outlook(l, verdict, only));
-    }
+    let (mut cause, mut remedy) = refined_finding(l, cluster_status, module);
     let status = |node: &String| cluster_status.status(node, &module.name);
-    match &verdict.cause {
-        VerdictCause::Changing { node } if status(node).is_some_and(is_starting) => {
-            cause = wait_words::starting(l, node);
-        }
-        VerdictCause::Waits { node, reason: WaitReason::Volume(_) }
-            if status(node).is_some_and(lacks_last_writes) =>
-        {
-            (cause, remedy) = wait(l, cluster_status, node, &WaitReason::NotUpToDate);
-        }
-        VerdictCause::Trouble { node, problem }
-            if status(node).and_then(ModuleStatus::witness_problem) == Some(problem) =>
-        {
-            remedy = keep_one_witness(l);
-        }
-        _ => {}
-    }
     if let Some(restore) = cluster_status.restore(module).filter(|_| verdict.serving.is_empty()) {
         (cause, remedy) = match restore {
             RestoreState::Running => {
@@ -110,6 +89,42 @@ pub(crate) fn of(
         }
     }
     VerdictSentences { headline, cause, remedy }
+}
+
+/// Returns the cause and the remedy, with what the reports of the nodes add to the verdict.
+fn refined_finding(
+    l: Language,
+    cluster_status: &ClusterStatus,
+    module: &ModuleOverview,
+) -> (String, String) {
+    let verdict = &module.verdict;
+    let (mut cause, mut remedy) = finding(l, cluster_status, verdict);
+    if let (Protection::Unprotected, [only]) = (verdict.protection, &verdict.serving[..])
+        && lacks_standby(&verdict.cause)
+    {
+        cause = format!("{cause} {}", outlook(l, verdict, only));
+    }
+    let status = |node: &String| cluster_status.status(node, &module.name);
+    match &verdict.cause {
+        VerdictCause::Changing { node } if status(node).is_some_and(is_starting) => {
+            cause = wait_words::starting(l, node);
+        }
+        VerdictCause::Waits { node, reason: WaitReason::Volume(_) }
+            if status(node).is_some_and(lacks_last_writes) =>
+        {
+            (cause, remedy) = wait(l, cluster_status, node, &WaitReason::NotUpToDate);
+        }
+        VerdictCause::Trouble { node, problem }
+            if status(node).and_then(ModuleStatus::witness_problem) == Some(problem) =>
+        {
+            remedy = keep_one_witness(l);
+        }
+        _ => {}
+    }
+    if let Some(needed) = &verdict.dependency {
+        remedy = cause_words::see_dependency(l, needed);
+    }
+    (cause, remedy)
 }
 
 /// Repairing the remaining server does not end the wait for a lost one.
@@ -403,6 +418,7 @@ mod tests {
                 serving,
                 responsible: Responsible::Technician,
                 choice: None,
+                dependency: None,
                 advice: Vec::new(),
             };
             finding(Language::En, &ClusterStatus::default(), &verdict).1

@@ -1,6 +1,7 @@
 //! An application is no better protected than the mirrors that it needs.
 
 use super::{NodeStatement, Protection, Verdict, VerdictCause, evidence::Report};
+use crate::status::WaitReason;
 
 /// Lowers the verdict `own` of a running mirror to the worst verdict of its dependencies.
 pub(super) fn limit(own: Verdict, module: &str, statements: &[NodeStatement<'_>]) -> Verdict {
@@ -11,7 +12,10 @@ pub(super) fn limit(own: Verdict, module: &str, statements: &[NodeStatement<'_>]
     };
     let worst = needed_mirrors(module, statements)
         .map(|name| (name, Verdict::without_dependencies(name, statements)))
-        .filter(|(_, it)| it.protection > own.protection)
+        .filter(|(name, it)| {
+            it.protection > own.protection
+                || it.protection == own.protection && blames(&own.cause, name)
+        })
         .max_by_key(|(_, it)| it.protection);
     let Some((name, worst)) = worst else { return own };
     let (protection, finding) = match worst.protection {
@@ -19,10 +23,27 @@ pub(super) fn limit(own: Verdict, module: &str, statements: &[NodeStatement<'_>]
         Protection::NotRunning => (worst.protection, "does not work"),
         Protection::Unknown | Protection::RunsTwice => (Protection::Unknown, "may not work"),
     };
-    let problem =
-        format!("the module {name}, which this application needs, {finding}; its verdict says why");
+    let problem = format!("the module {name}, which this application needs, {finding}");
     let cause = VerdictCause::Trouble { node: node.clone(), problem };
-    Verdict { protection, cause, responsible: worst.responsible, ..own }
+    Verdict {
+        protection,
+        cause,
+        responsible: worst.responsible,
+        dependency: Some(name.to_owned()),
+        ..own
+    }
+}
+
+/// Returns whether the cause is the checker of the module `name`.
+fn blames(cause: &VerdictCause, name: &str) -> bool {
+    let (VerdictCause::CheckFails { resources, .. }
+    | VerdictCause::Waits { reason: WaitReason::Rule { resources, .. }, .. }) = cause
+    else {
+        return false;
+    };
+    resources
+        .iter()
+        .any(|it| it.split(' ').next().and_then(|it| it.strip_prefix("module.")) == Some(name))
 }
 
 /// Returns the mirrors that `module` needs, directly or through others. Cycles are allowed.

@@ -241,6 +241,9 @@ words! {
          weiterarbeiten, wenn der andere ausfällt."
         "El testigo no responde a {nodes}. Un servidor sin testigo no puede continuar si falla \
          el otro.";
+    see_dependency(module)
+        "Follow the advice for {module}." "Suivez les conseils donnés pour {module}."
+        "Folgen Sie den Hinweisen zu {module}." "Siga las indicaciones para {module}.";
     keep_one_witness()
         "Keep the primary’s witness running, and switch its clone off."
         "Laissez tourner le témoin du serveur primaire et éteignez son clone."
