@@ -121,10 +121,36 @@ fn refined_finding(
         }
         _ => {}
     }
+    if let Some((node, own)) = stopped_with_latest_data(cluster_status, module) {
+        if matches!(verdict.cause, VerdictCause::Waits { reason: WaitReason::NotUpToDate, .. }) {
+            remedy = cause_words::start_on(l, node);
+        }
+        // A stopped module probes no disk, so its copy's state is the only trace of a failure.
+        if !own.up_to_date {
+            cause = format!("{cause} {}", cause_words::only_latest_copy(l, node));
+        }
+    }
     if let Some(needed) = &verdict.dependency {
         remedy = cause_words::see_dependency(l, needed);
     }
     (cause, remedy)
+}
+
+/// Returns a stopped node whose generation follows that of the other node.
+fn stopped_with_latest_data<'a>(
+    cluster: &'a ClusterStatus,
+    module: &'a ModuleOverview,
+) -> Option<(&'a String, &'a ModuleStatus)> {
+    let statuses =
+        module.members.iter().filter_map(|it| Some((it, cluster.status(it, &module.name)?)));
+    statuses
+        .filter(|_| module.verdict.serving.is_empty())
+        .find(|(_, own)| own.state == State::Stop && is_ahead(own))
+}
+
+fn is_ahead(own: &ModuleStatus) -> bool {
+    let mut heard = own.peers.iter().filter(|it| it.alive).filter_map(|it| it.generation);
+    heard.any(|it| own.lineage.knows(it) && own.lineage.current != Some(it))
 }
 
 /// Repairing the remaining server does not end the wait for a lost one.

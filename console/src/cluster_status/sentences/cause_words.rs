@@ -244,6 +244,11 @@ words! {
     see_dependency(module)
         "Follow the advice for {module}." "Suivez les conseils donnés pour {module}."
         "Folgen Sie den Hinweisen zu {module}." "Siga las indicaciones para {module}.";
+    only_latest_copy(node)
+        "Only {node} has the latest changes, so do not discard its disk."
+        "Seul {node} possède les dernières modifications : ne jetez pas son disque."
+        "Nur {node} hat die neuesten Änderungen; entsorgen Sie seinen Datenträger nicht."
+        "Únicamente {node} tiene los últimos cambios: no deseche su disco.";
     keep_one_witness()
         "Keep the primary’s witness running, and switch its clone off."
         "Laissez tourner le témoin du serveur primaire et éteignez son clone."
