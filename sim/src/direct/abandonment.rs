@@ -154,7 +154,7 @@ impl DirectEngine<'_> {
                 let excuses = |wait| heir != Some(*host) || wait == UnavoidableWait::NoVote;
                 // A primary that has lost its clients had no reason to write without its heir.
                 let is_owed = heir == Some(*host) && victim.is_none() && self.is_fit(*host);
-                (is_owed || self.could_serve(*host))
+                (is_owed || self.could_serve(*host) || self.could_catch_up(*host))
                     && !self.awaits_settings(*host)
                     && (last_man == Some(*host)
                         || !self.unavoidable_wait(*host).is_some_and(excuses))
@@ -167,7 +167,7 @@ impl DirectEngine<'_> {
             let Some(host) = holders.find(should_serve) else { return Ok(()) };
             anyhow::ensure!(
                 self.now < limit,
-                "{host} is healthy and has all data, but no node serves: {}",
+                "{host} is healthy and has or could get all data, but no node serves: {}",
                 self.cluster_status(),
             );
         }

@@ -70,6 +70,17 @@ impl DirectEngine<'_> {
         self.is_fit(host) && self.has_all_data(host)
     }
 
+    /// Returns whether a fit node could get all data from a peer that only a checker holds back.
+    pub(super) fn could_catch_up(&self, host: HostId) -> bool {
+        self.is_fit(host)
+            && self.roster.peer_of(host).is_some_and(|peer| {
+                self.is_sound(peer)
+                    && !self.has_prerequisites(peer)
+                    && self.net.connects(LinkProtocol::Tcp, host, peer)
+                    && self.has_all_data(peer)
+            })
+    }
+
     pub(super) fn is_fit(&self, host: HostId) -> bool {
         self.is_sound(host)
             && self.net.connects(LinkProtocol::Tcp, HostId::C, host)
