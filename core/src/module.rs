@@ -306,6 +306,9 @@ impl Module {
                 let can_take_over = pair.can_take_over() && self.watch.dependencies_can_take_over();
                 NeighbourRole::Follows { can_take_over }
             }
+            _ if matches!(self.shown(), (State::Alone | State::Prim, Phase::Transient)) => {
+                NeighbourRole::Starts
+            }
             _ => NeighbourRole::None,
         };
         (role, self.watch.starts())

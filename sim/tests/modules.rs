@@ -244,6 +244,21 @@ fn the_verdict_refers_to_a_dependency_that_is_stopped_on_the_secondary() {
 }
 
 #[test]
+fn a_dependent_follows_a_failover_without_waiting_for_handle_time() {
+    let mut setup = dependent_setup(&["m2"]);
+    setup.checks.failover.handle_time = Duration::from_secs(15);
+    let mut w = TestCluster::new(setup);
+    w.run_ms(20_000);
+    paired(w).play(
+        r#"
+        power_cut = "a"
+        expect = "m2 b ALONE Ready", within = "10s"
+        expect = "b ALONE Ready", within = "3s"
+        "#,
+    );
+}
+
+#[test]
 fn two_dependencies_on_different_nodes_are_brought_together() {
     paired(TestCluster::new(ClusterSetup { modules: 3, ..dependent_setup(&["m2", "m3"]) })).play(
         r#"

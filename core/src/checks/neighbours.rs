@@ -20,6 +20,8 @@ pub enum NeighbourRole {
     Follows {
         can_take_over: bool,
     },
+    /// The module is becoming primary. A mirror that has followed it stays ready to start.
+    Starts,
     None,
 }
 
@@ -44,7 +46,7 @@ impl Checks {
             NeighbourRole::Follows { can_take_over } => {
                 self.following.insert(module.to_owned(), can_take_over);
             }
-            NeighbourRole::None => {}
+            NeighbourRole::Starts | NeighbourRole::None => {}
         }
         let is_standby = self.following.contains_key(module) && !self.classes.prim;
         let ready = role == NeighbourRole::Serves || role != NeighbourRole::None && is_standby;
