@@ -198,6 +198,9 @@ fn describe(text: &mut String, module: &ModuleStatus, snapshot: &NodeSnapshot, c
     checks::unused(text, module);
     if module.wait == Some(WaitReason::NoQuorum) && module.witness_problem().is_some() {
         line(text, format_args!("  waits          for the primary or its copy of the witness"));
+    } else if let Some(at) = module.wakes_at() {
+        let left = span(at.since(now));
+        line(text, format_args!("  waits          {left} more (`handle_time`); the cause is gone"));
     } else if let Some(waits) = waits {
         line(text, format_args!("  waits          {waits}"));
     }

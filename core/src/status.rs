@@ -17,6 +17,7 @@ use crate::{
     checks_record::ChecksStatus,
     generation::{Generation, Lineage},
     ids::{Epoch, LinkId, ModuleId, NodeId},
+    rules::RuleAction,
     time::Instant,
 };
 
@@ -344,6 +345,12 @@ pub struct ModuleStatus {
 }
 
 impl ModuleStatus {
+    /// Returns when the module continues, if the rule that it waits for has stopped firing.
+    pub fn wakes_at(&self) -> Option<Instant> {
+        let Some(WaitReason::Rule { .. }) = self.wait else { return None };
+        self.checks.rule.as_ref().filter(|it| it.action == RuleAction::Wakeup.word())?.at
+    }
+
     /// Says why a witness that responds cannot be used.
     pub fn witness_problem(&self) -> Option<&str> {
         self.safeguards.as_ref()?.witness_problem.as_deref()

@@ -14,7 +14,7 @@ use havre_core::{
     ids::ModuleId,
     module::ModuleSetup,
     status::{ModuleStatus, State},
-    verdict::Protection,
+    verdict::{Protection, VerdictCause},
 };
 use havre_sim::{
     direct::MODULE,
@@ -256,6 +256,21 @@ fn a_dependent_follows_a_failover_without_waiting_for_handle_time() {
         expect = "b ALONE Ready", within = "3s"
         "#,
     );
+}
+
+#[test]
+fn a_rule_that_has_stopped_firing_leaves_the_verdict() {
+    let mut w = dependent_pair();
+    w.play(
+        r#"
+        order = "b", module = "m2", do = "stop"
+        expect = "b waits rule", within = "20s"
+        order = "b", module = "m2", do = "start"
+        expect = "m2 b SECOND Ready, m2 a PRIM Ready, b waits rule", within = "5s"
+        "#,
+    );
+    w.run_ms(500);
+    assert_eq!(verdict(&w, &[A, B]).cause, VerdictCause::Changing { node: "b".into() });
 }
 
 #[test]

@@ -197,6 +197,9 @@ impl<'a> Member<'a> {
                 }
                 None => VerdictCause::Stopped { node },
             },
+            _ if self.status().and_then(ModuleStatus::wakes_at).is_some() => {
+                self.defect().unwrap_or(VerdictCause::Changing { node })
+            }
             (_, Some(reason)) if *reason != WaitReason::Transition => {
                 VerdictCause::Waits { node, reason: reason.clone() }
             }
