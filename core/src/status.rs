@@ -185,7 +185,7 @@ impl fmt::Display for WaitReason {
             Self::Transition => f.write_str("starting or stopping"),
             Self::NotUpToDate => f.write_str(
                 "the data may not be up to date: waiting for the other node to start (to run on \
-                 this copy anyway, run `stop` and then `prim`)",
+                 this copy anyway, run `stop` and then `prim`, which may lose the latest writes)",
             ),
             Self::NeverStarted => f.write_str(
                 "first start: run `prim` on the node that has the correct data, then start the \

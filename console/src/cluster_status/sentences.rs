@@ -114,6 +114,14 @@ fn refined_finding(
         {
             (cause, remedy) = wait(l, cluster_status, node, &WaitReason::NotUpToDate);
         }
+        VerdictCause::Impeded { node, .. } if offers_last_resort(verdict) => {
+            use WaitReason::{InconsistentCopy, NotInSync, NotUpToDate};
+            if let Some(reason @ (InconsistentCopy | NotInSync | NotUpToDate)) =
+                status(node).and_then(|it| it.wait.as_ref())
+            {
+                cause = format!("{} {cause}", wait(l, cluster_status, node, reason).0);
+            }
+        }
         VerdictCause::Trouble { node, problem }
             if status(node).and_then(ModuleStatus::witness_problem) == Some(problem) =>
         {
