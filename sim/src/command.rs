@@ -6,6 +6,7 @@ pub mod files;
 pub mod journals;
 pub mod layouts;
 pub mod restores;
+pub mod search;
 pub mod seeds;
 pub mod shards;
 

@@ -23,9 +23,9 @@ use havre_sim::{
         directories::DirectoriesCommand,
         files::{ScenarioBatch, scenario_files},
         journals,
+        search::ShardArguments,
         seeds::{FuzzLimits, fuzz_seeds, origin, shrink_seed},
-        shards::{self, FuzzShard},
-        usage, with_results,
+        shards, usage, with_results,
     },
     digest::{self, Renamed, Renaming},
     expect::Property,
@@ -120,12 +120,8 @@ enum SimulatorCommand {
         /// The directory in which to save a failing plan, shrunk and written as a scenario.
         #[arg(long, default_value = ".")]
         export: PathBuf,
-        /// Runs only one of N equal parts of the seeds. I counts from 1.
-        #[arg(long, value_name = "I/N", default_value = "1/1")]
-        shard: FuzzShard,
-        /// Saves the result in this file, for `havre-sim merge`.
-        #[arg(long, value_name = "FILE")]
-        summary: Option<PathBuf>,
+        #[command(flatten)]
+        part: ShardArguments,
         #[command(flatten)]
         reports: RunResultArguments,
     },
@@ -286,8 +282,7 @@ fn perform(subject: ClusterKind, command: SimulatorCommand) -> u8 {
             liveness,
             keep_going,
             export,
-            shard,
-            summary,
+            part: ShardArguments { shard, summary },
             reports,
         } => {
             let (recipe, first) = (recipe(liveness), first_seed);

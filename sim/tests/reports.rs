@@ -264,3 +264,17 @@ fn a_closed_pipe_does_not_change_the_result() {
     let output = command.args(["fuzz", "--seeds", "1"]).stdout(writer).output().expect("it runs");
     assert_eq!((output.status.code(), &output.stderr[..]), (Some(0), &[][..]));
 }
+
+#[test]
+fn every_search_has_shards_that_merge() {
+    for search in ["members", "restores", "files fuzz", "files fuzz --backups"] {
+        let directory = WorkDirectory::new();
+        for (index, code, part) in [(1, 3, "missing shards: 2"), (2, 0, "3 seeds, 0 failed")] {
+            let shard = format!("--seeds 3 --shard {index}/2 --summary {index}.json");
+            let (found, printed) =
+                directory.shell(&format!("havre-sim {search} {shard} && havre-sim merge *.json"));
+            assert_eq!(found, code, "{printed}");
+            has(&printed, &[search, part]);
+        }
+    }
+}

@@ -9,7 +9,7 @@ fn after_an_interrupted_restore_the_mirror_recovers_by_itself() {
     let mut tally = RestoreTally::default();
     for seed in 1..=200 {
         if let Err(finding) = run(seed, &mut tally) {
-            panic!("havre-sim restores --first {seed} --seeds 1: {}", finding.text);
+            panic!("havre-sim restores --first {seed} --seeds 1: {}", finding.violation.text);
         }
     }
     assert!(tally.mixtures > 0 && tally.resumed > 0 && tally.restored > 0, "{tally:?}");

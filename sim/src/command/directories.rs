@@ -1,6 +1,7 @@
 //! The command `havre-sim files`, which tests directory replication on simulated file systems.
 
 use std::{
+    cell::Cell,
     path::{Path, PathBuf},
     time::Instant,
 };
@@ -9,7 +10,12 @@ use anyhow::Context as _;
 use clap::Subcommand;
 use havre_runtime::outln;
 
-use super::{INCONCLUSIVE, VIOLATED, usage};
+use super::{
+    INCONCLUSIVE, VIOLATED,
+    search::{SeedSearch, ShardArguments},
+    shards::FailedSeed,
+    usage,
+};
 use crate::files::{
     FileRunOptions, run,
     script::{FileScript, FileStep},
@@ -50,6 +56,8 @@ pub enum DirectoriesCommand {
         /// Refresh the frozen copies during each script, and restore one at the end.
         #[arg(long)]
         backups: bool,
+        #[command(flatten)]
+        part: ShardArguments,
     },
 }
 
@@ -87,10 +95,10 @@ pub fn run_script(path: &Path) -> anyhow::Result<FileScriptResult> {
 impl DirectoriesCommand {
     /// Runs the command and returns its exit code.
     pub fn perform(self) -> u8 {
-        let (begun, mut code) = (Instant::now(), 0);
+        let (begun, found) = (Instant::now(), Cell::new(None));
         let mut report = |FileFinding { script, options, fault }| {
             outln!("seed {}: {fault}\n  {script}", options.seed);
-            code = VIOLATED;
+            found.set(Some(fault));
             false
         };
         if let Self::Run { paths } = &self {
@@ -109,7 +117,7 @@ impl DirectoriesCommand {
                     Err(error) => return usage(&format!("{error:#}")),
                 }
             }
-            return if code == 0 { otherwise } else { code };
+            return found.take().map_or(otherwise, |_| VIOLATED);
         }
         let makes_backups = matches!(self, Self::Fuzz { backups: true, .. });
         let options = FileRunOptions {
@@ -118,19 +126,26 @@ impl DirectoriesCommand {
             ..Default::default()
         };
         let mut search = FileSearch::new(options, &mut report);
-        match self {
+        let code = match self {
             Self::Enumerate { part, parts, .. } if part >= parts => {
                 return usage("--part must be less than --parts");
             }
             Self::Enumerate { depth, parts, part } => {
                 search.enumerate(depth, part.into(), parts.into());
+                found.take().map_or(0, |_| VIOLATED)
             }
-            Self::Fuzz { seeds, first_seed, .. } => {
-                let mut seeds = first_seed..first_seed.saturating_add(seeds);
-                seeds.all(|seed| search.draw(seed));
+            Self::Fuzz { seeds, first_seed: first, backups, part } => {
+                let name = if backups { "files fuzz --backups" } else { "files fuzz" };
+                let run = |seed| {
+                    search.draw(seed);
+                    let text = found.take()?.to_string();
+                    let repeat = format!("havre-sim {name} --first-seed {seed} --seeds 1");
+                    Some(FailedSeed { seed, property: "files".into(), text, repeat })
+                };
+                SeedSearch { name, first, seeds, keep_going: false }.perform(&part, run).0
             }
-            Self::Run { .. } => {}
-        }
+            Self::Run { .. } => 0,
+        };
         let (tally, seconds) = (search.tally, begun.elapsed().as_secs_f64());
         outln!(
             "{} runs, {} operations and resync steps, {seconds:.1} s",

@@ -2,7 +2,7 @@
 
 use havre_runtime::outln;
 
-use super::VIOLATED;
+use super::search::{SeedSearch, ShardArguments};
 use crate::{
     fact::Fact,
     faults::{ClusterKind, PlanRecipe},
@@ -20,6 +20,8 @@ pub struct MembersSearch {
     /// The seed of the first run.
     #[arg(long, default_value_t = 1)]
     first: u64,
+    #[command(flatten)]
+    part: ShardArguments,
 }
 
 const fn is_fault(action: &PlanAction) -> bool {
@@ -33,8 +35,10 @@ impl MembersSearch {
     pub fn perform(self) -> u8 {
         let recipe = PlanRecipe { subject: ClusterKind::Members, ..PlanRecipe::default() };
         let options = RunOptions { record: true, stop_at_violation: true };
-        let (mut changes, mut faults, mut writes, mut code) = (0, 0, 0, 0);
-        for seed in self.first..self.first.saturating_add(self.seeds) {
+        let (mut changes, mut faults, mut writes) = (0, 0, 0);
+        let search =
+            SeedSearch { name: "members", first: self.first, seeds: self.seeds, keep_going: true };
+        let (code, runs) = search.perform(&self.part, |seed| {
             let plan = recipe.plan(seed);
             let run = fuzz::perform(Engine::Direct, &plan, seed, options);
             for (_, fact) in &run.timeline {
@@ -47,18 +51,13 @@ impl MembersSearch {
                 }
             }
             writes += run.acked;
-            let Some(violation) = run.violations.first() else { continue };
+            let violation = run.violations.first()?;
             if self.seeds == 1 {
                 outln!("{}", report::timeline(&run, false));
             }
-            let text = report::violation_line(violation);
-            outln!("VIOLATED  havre-sim members --first {seed} --seeds 1  {}", text.trim());
-            code = VIOLATED;
-        }
-        outln!(
-            "{} runs: {changes} changes, {faults} faults, {writes} acknowledged writes",
-            self.seeds
-        );
+            Some(search.report(seed, violation))
+        });
+        outln!("{runs} runs: {changes} changes, {faults} faults, {writes} acknowledged writes");
         code
     }
 }

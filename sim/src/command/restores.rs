@@ -2,7 +2,7 @@
 
 use havre_runtime::outln;
 
-use super::VIOLATED;
+use super::search::{SeedSearch, ShardArguments};
 use crate::direct::restores::{self, RestoreTally};
 
 #[derive(Debug, Clone, clap::Args)]
@@ -13,26 +13,25 @@ pub struct RestoresSearch {
     /// The seed of the first run.
     #[arg(long, default_value_t = 1)]
     first: u64,
+    #[command(flatten)]
+    part: ShardArguments,
 }
 
 impl RestoresSearch {
     /// Prints each finding and returns the exit code. With one seed, prints the run's events too.
     pub fn perform(self) -> u8 {
-        let (mut total, mut code) = (RestoreTally::default(), 0);
-        for seed in self.first..self.first.saturating_add(self.seeds) {
-            let Err(finding) = restores::run(seed, &mut total) else { continue };
+        let mut total = RestoreTally::default();
+        let search =
+            SeedSearch { name: "restores", first: self.first, seeds: self.seeds, keep_going: true };
+        let (code, runs) = search.perform(&self.part, |seed| {
+            let finding = restores::run(seed, &mut total).err()?;
             finding.timeline.lines().filter(|_| self.seeds == 1).for_each(|it| outln!("{it}"));
-            outln!(
-                "VIOLATED  havre-sim restores --first {seed} --seeds 1  {}",
-                finding.text.trim()
-            );
-            code = VIOLATED;
-        }
+            Some(search.report(seed, &finding.violation))
+        });
         let RestoreTally { mixtures, resumed, restored } = total;
         outln!(
-            "{} runs: {mixtures} interruptions left a mixture, {resumed} restores were resumed, \
-             and {restored} took effect",
-            self.seeds
+            "{runs} runs: {mixtures} interruptions left a mixture, {resumed} restores were resumed, \
+             and {restored} took effect"
         );
         code
     }

@@ -11,8 +11,8 @@ use std::{
 use havre_runtime::{out, outln};
 
 use super::{
-    INCONCLUSIVE, INTERNAL, VIOLATED, performer,
-    shards::{FailedSeed, FuzzCampaign, FuzzShard, ShardSummary},
+    INCONCLUSIVE, VIOLATED, performer,
+    shards::{FailedSeed, FuzzCampaign, FuzzShard, REPORTED_MAX, ShardSummary},
     usage,
 };
 use crate::{
@@ -31,9 +31,6 @@ use crate::{
 
 /// The maximum number of runs spent on shrinking the first failing plan.
 const SHRINK_RUNS: u32 = 500;
-/// The maximum number of failing seeds that get their own test case and HTML page. The limit exists
-/// because one bug may fail thousands of seeds.
-const REPORTED_MAX: u64 = 20;
 /// The number of seeds of a campaign that has neither a number nor a time budget.
 const SEEDS_DEFAULT: u64 = 1_000;
 /// A run gets as much stack on another thread as on the main thread.
@@ -66,15 +63,11 @@ impl FuzzLimits {
     }
 
     fn empty_summary(&self) -> ShardSummary {
-        let campaign = FuzzCampaign {
-            version: env!("CARGO_PKG_VERSION").to_owned(),
-            engine: self.engine.name().to_owned(),
-            plans: self.plans(),
-            first_seed: self.first,
-            seeds: self.seeds.or(self.budget.is_none().then_some(SEEDS_DEFAULT)),
-        };
-        let (shard, failures) = (self.shard, Vec::new());
-        ShardSummary { campaign, shard, done: 0, failed: 0, simulated_s: 0, took_ms: 0, failures }
+        let seeds = self.seeds.or(self.budget.is_none().then_some(SEEDS_DEFAULT));
+        ShardSummary::new(
+            FuzzCampaign::new(self.engine, &self.plans(), self.first, seeds),
+            self.shard,
+        )
     }
 
     /// Runs one seed. Returns `None` if the budget ends first. One seed may take minutes, so that
@@ -169,13 +162,7 @@ fn conclude(limits: &FuzzLimits, summary: &ShardSummary, results: &mut RunResult
         Duration::from_millis(summary.took_ms),
         outcome,
     );
-    if let Some(path) = &limits.summary
-        && let Err(error) = summary.write(path)
-    {
-        eprintln!("--summary {}: {error}", path.display());
-        return if code == VIOLATED { code } else { INTERNAL };
-    }
-    code
+    summary.save(limits.summary.as_deref(), code)
 }
 
 fn note_failure(

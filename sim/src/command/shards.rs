@@ -13,12 +13,16 @@ use anyhow::{Context as _, Result, bail, ensure};
 use havre_runtime::{outln, system::plain, terminal};
 use serde::{Deserialize, Serialize};
 
-use super::{INCONCLUSIVE, VIOLATED, usage};
+use super::{INCONCLUSIVE, INTERNAL, VIOLATED, usage};
 use crate::{
     results::{CaseSubject, RunResults, TestOutcome},
+    run::Engine,
     syntax::SyntaxError,
 };
 
+/// The maximum number of failing seeds that get their own test case and HTML page. The limit exists
+/// because one bug may fail thousands of seeds.
+pub(super) const REPORTED_MAX: u64 = 20;
 const SHARDS_MAX: u32 = 10_000;
 /// A summary lists at most 20 failures, so it is much smaller than this limit.
 const SUMMARY_MIB_MAX: usize = 1;
@@ -86,6 +90,13 @@ pub struct FuzzCampaign {
     pub seeds: Option<u64>,
 }
 
+impl FuzzCampaign {
+    pub(super) fn new(engine: Engine, plans: &str, first_seed: u64, seeds: Option<u64>) -> Self {
+        let version = env!("CARGO_PKG_VERSION").to_owned();
+        Self { version, engine: engine.name().into(), plans: plans.into(), first_seed, seeds }
+    }
+}
+
 /// The result of one shard.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ShardSummary {
@@ -109,6 +120,18 @@ pub struct FailedSeed {
 }
 
 impl ShardSummary {
+    pub(super) const fn new(campaign: FuzzCampaign, shard: FuzzShard) -> Self {
+        let failures = Vec::new();
+        Self { campaign, shard, done: 0, failed: 0, simulated_s: 0, took_ms: 0, failures }
+    }
+
+    /// Writes the file if any, and returns the exit code of a shard that ended with `code`.
+    pub(super) fn save(&self, file: Option<&Path>, code: u8) -> u8 {
+        let Some((path, Err(error))) = file.map(|it| (it, self.write(it))) else { return code };
+        eprintln!("--summary {}: {error}", path.display());
+        if code == VIOLATED { code } else { INTERNAL }
+    }
+
     /// Empties the file for a summary before the shard runs. If the shard is killed, an earlier
     /// summary therefore cannot pass for its result.
     ///
@@ -187,9 +210,11 @@ fn report(campaign: &FuzzCampaign, shards: &CampaignShards, results: &mut RunRes
     let FuzzCampaign { version, engine, plans, first_seed, .. } = campaign;
     let name = format!("{plans}, engine {engine}");
     let count = shards.values().next().map_or(0, |summary| summary.shard.count);
+    // Only `fuzz` counts the simulated time.
+    let time = if simulated_s > 0 { format!(", {simulated_s} simulated s") } else { String::new() };
     let head = format!(
         "{name}, version {version}, from seed {first_seed}: {} of {count} shards, {done} seeds, \
-         {failed} failed, {simulated_s} simulated s",
+         {failed} failed{time}",
         shards.len()
     );
     outln!("{}", terminal::line(&head));

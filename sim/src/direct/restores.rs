@@ -39,11 +39,12 @@ use crate::{
     faults::BROKEN_BY_SPLITS,
     net::{HostId, LinkProtocol},
     oracle::ObservedCluster as _,
+    oracle::Violation,
     plan::{
         ClusterSetup, DiskStep, Expectations, PlanAction, PlanStep, Policy, RunPlan, ScriptFault,
         ScriptKind, Selector, When,
     },
-    report::{timeline, violation_line},
+    report::timeline,
     run::RunOptions,
     scenario,
     time::SimTime,
@@ -66,7 +67,7 @@ pub struct RestoreTally {
 
 #[derive(Debug, Clone)]
 pub struct RestoreFinding {
-    pub text: String,
+    pub violation: Violation,
     pub timeline: String,
 }
 
@@ -140,7 +141,7 @@ pub fn run(seed: u64, tally: &mut RestoreTally) -> Result<(), RestoreFinding> {
     let Some(violation) = report.violations.iter().find(|it| !is_excused(it.property)) else {
         return Ok(());
     };
-    Err(RestoreFinding { text: violation_line(violation), timeline: timeline(&report, false) })
+    Err(RestoreFinding { violation: violation.clone(), timeline: timeline(&report, false) })
 }
 
 impl RestoreRun<'_> {
