@@ -25,9 +25,13 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        kind: [mirror, farm, sick]
+        kind: [mirror, farm, sick, unattended, members, exhaustive]
         engine: [direct, turmoil]
         shard: [1, 2]
+        # Several modules and membership changes need the direct engine.
+        exclude:
+          - { kind: unattended, engine: turmoil }
+          - { kind: members, engine: turmoil }
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     steps:
@@ -46,8 +50,35 @@ jobs:
           name: shard-${{ matrix.kind }}-${{ matrix.engine }}-${{ matrix.shard }}
           path: out
 
+  search:
+    needs: build
+    strategy:
+      fail-fast: false
+      matrix:
+        command:
+          - fuzz --liveness --keep-going --first-seed
+          - restores --first
+          - files fuzz --first-seed
+          - files fuzz --backups --first-seed
+        shard: [1, 2]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    steps:
+      - uses: actions/download-artifact@v4
+        with:
+          name: simulator
+      - run: chmod +x havre-sim
+      - run: >-
+          ./havre-sim ${{ matrix.command }} ${{ github.run_number }}000000000 --seeds 50000
+          --shard ${{ matrix.shard }}/2 --summary out/search-${{ strategy.job-index }}.json
+      - if: always()
+        uses: actions/upload-artifact@v4
+        with:
+          name: search-${{ strategy.job-index }}
+          path: out
+
   report:
-    needs: fuzz
+    needs: [fuzz, search]
     if: ${{ !cancelled() }}
     runs-on: ubuntu-24.04
     steps:

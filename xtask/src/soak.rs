@@ -62,6 +62,7 @@ fn simulator(budget: &str) -> Vec<String> {
     let others = [
         "files enumerate --depth 4",
         "files fuzz --seeds 100000",
+        "files fuzz --backups --seeds 20000",
         "members --seeds 10000",
         "restores --seeds 20000",
     ]
