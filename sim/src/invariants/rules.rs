@@ -110,6 +110,11 @@ impl Invariant for RulesKept {
             }
             // A simulated machine boots with all its subjects working.
             Fact::PoweredOff(host, _) => self.failing.retain(|(at, _), _| at != host),
+            // A paused machine cannot detect anything.
+            Fact::Resumed(host) => {
+                let own = self.failing.iter_mut().filter(|((at, _), _)| at == host);
+                own.for_each(|(_, since)| *since = cx.now);
+            }
             Fact::AppRuns(host) => self.judge_start(*host, cx),
             Fact::Event(host, event) => {
                 if let EventKind::ActionCalled {
