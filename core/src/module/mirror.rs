@@ -249,6 +249,8 @@ pub struct Mirror {
     activity: SourceActivity,
     /// The time at which an in-sync secondary was last lost.
     peer_lost_at: Instant,
+    /// When this node last fenced itself. After a pause, queued heartbeats hide that it was absent.
+    fenced_at: Instant,
     resync_watch: Option<ResyncWatch>,
     /// The fencing commands that may be blocked by a hanging disk, each with a deadline. If the
     /// disk is unhealthy, the mirror stops waiting for a command at that deadline.
@@ -330,6 +332,7 @@ impl Mirror {
             settled: false,
             directory: DirectoryCheck::Usable,
             no_address: None,
+            fenced_at: Instant::ZERO,
             prepare_at: Instant::ZERO,
             promised_until: beginning.promises.peer_until,
             storage: StorageMonitor::new(settings.procedure_options.replicated),

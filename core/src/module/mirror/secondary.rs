@@ -227,8 +227,9 @@ impl Mirror {
     /// Requests the switchover of `defaultprim` if this node has been stable. The primary's
     /// heartbeats cause regular calls.
     pub(super) fn return_to_preferred(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
+        let stable_since = self.peer.alive_since.max(self.fenced_at);
         let is_due = self.mode == (MirrorMode::Secondary { data: FollowingProgress::Ready })
-            && now >= self.peer.alive_since + self.settings.timeout * STABLE_TIMEOUTS
+            && now >= stable_since + self.settings.timeout * STABLE_TIMEOUTS
             && self.need_of_dependents == DependentNeed::Anywhere;
         if !is_due || !std::mem::take(&mut self.following.is_preferred) {
             return;
