@@ -30,8 +30,8 @@ impl RestoresSearch {
         });
         let RestoreTally { mixtures, resumed, restored } = total;
         outln!(
-            "{runs} runs: {mixtures} interruptions left a mixture, {resumed} restores were resumed, \
-             and {restored} took effect"
+            "{runs} runs: {mixtures} interruptions left a mixture, {resumed} restores were \
+             resumed, and {restored} took effect"
         );
         code
     }
