@@ -249,8 +249,8 @@ pub struct Mirror {
     activity: SourceActivity,
     /// The time at which an in-sync secondary was last lost.
     peer_lost_at: Instant,
-    /// When this node last fenced itself. After a pause, queued heartbeats hide that it was absent.
-    fenced_at: Instant,
+    /// When this node last fenced itself, had a sick disk, or missed several heartbeats.
+    unstable_at: Instant,
     resync_watch: Option<ResyncWatch>,
     /// The fencing commands that may be blocked by a hanging disk, each with a deadline. If the
     /// disk is unhealthy, the mirror stops waiting for a command at that deadline.
@@ -332,7 +332,7 @@ impl Mirror {
             settled: false,
             directory: DirectoryCheck::Usable,
             no_address: None,
-            fenced_at: Instant::ZERO,
+            unstable_at: Instant::ZERO,
             prepare_at: Instant::ZERO,
             promised_until: beginning.promises.peer_until,
             storage: StorageMonitor::new(settings.procedure_options.replicated),
@@ -556,6 +556,7 @@ impl Mirror {
         if !(summary.serving && self.serving()) {
             self.peer.unrivalled_at = now;
         }
+        self.note_instability(now);
         (self.peer.summary, self.peer.heard_at) = (Some(summary), now);
         self.search.lost_primary_in_sync = false;
         self.editions_heard(now, out);

@@ -411,7 +411,7 @@ impl Mirror {
         if !self.serving() {
             return;
         }
-        self.fenced_at = now;
+        self.unstable_at = now;
         let by = match self.storage.impediment() {
             Some(found) if !matches!(goal, StopGoal::Wait(WaitReason::Fenced)) => {
                 let (detector, resources) = ("the disk check".to_owned(), vec![found.to_string()]);

@@ -224,10 +224,18 @@ impl Mirror {
         self.recheck_primary(now, out);
     }
 
+    /// Call this for each heartbeat, before its time is noted.
+    pub(super) fn note_instability(&mut self, now: Instant) {
+        // A frozen daemon reads the queued heartbeats before it can count its peer as lost.
+        if now.since(self.peer.heard_at) > self.settings.timeout * 2 / 3 || !self.is_healthy() {
+            self.unstable_at = now;
+        }
+    }
+
     /// Requests the switchover of `defaultprim` if this node has been stable. The primary's
     /// heartbeats cause regular calls.
     pub(super) fn return_to_preferred(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
-        let stable_since = self.peer.alive_since.max(self.fenced_at);
+        let stable_since = self.peer.alive_since.max(self.unstable_at);
         let is_due = self.mode == (MirrorMode::Secondary { data: FollowingProgress::Ready })
             && now >= stable_since + self.settings.timeout * STABLE_TIMEOUTS
             && self.need_of_dependents == DependentNeed::Anywhere;
