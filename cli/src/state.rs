@@ -201,6 +201,9 @@ fn describe(text: &mut String, module: &ModuleStatus, snapshot: &NodeSnapshot, c
     } else if let Some(at) = module.wakes_at() {
         let left = span(at.since(now));
         line(text, format_args!("  waits          {left} more (`handle_time`); the cause is gone"));
+    } else if module.wait == Some(WaitReason::NotUpToDate) && has_serving_peer(module) {
+        // A node whose state disk hangs cannot revise its reason.
+        line(text, format_args!("  waits          until it can become secondary; see the verdict"));
     } else if let Some(waits) = waits {
         line(text, format_args!("  waits          {waits}"));
     }
@@ -210,6 +213,10 @@ fn describe(text: &mut String, module: &ModuleStatus, snapshot: &NodeSnapshot, c
     if module.state == State::Stop && waits.is_none() && snapshot.restore(&module.name).is_none() {
         line(text, format_args!("  next           {}", next_step(module)));
     }
+}
+
+fn has_serving_peer(module: &ModuleStatus) -> bool {
+    module.peers.iter().any(|it| it.alive && it.state == Some((State::Alone, Phase::Ready)))
 }
 
 /// Says whether this node's copy has every acknowledged write.
@@ -388,6 +395,20 @@ mod tests {
         {
             module.lineage.peer_in_sync = was_in_sync;
             assert_eq!(currency(module), words);
+        }
+    }
+
+    #[test]
+    fn prim_is_not_suggested_beside_a_serving_peer() {
+        for (peer, is_suggested) in
+            [((State::Alone, Phase::Ready), false), ((State::Stop, Phase::NotReady), true)]
+        {
+            let mut node = node_status(&["db"]);
+            let module = &mut node.modules[0];
+            (module.wait, module.peers[0].state) = (Some(WaitReason::NotUpToDate), Some(peer));
+            let snapshot = NodeSnapshot::of(Instant::from_millis(70_000), node);
+            let text = text_of(&snapshot, &[], &[].into(), false, false);
+            assert_eq!(text.contains("`prim`"), is_suggested, "{text}");
         }
     }
 
