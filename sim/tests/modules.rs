@@ -233,7 +233,7 @@ fn a_mirror_replicates_beside_its_dependency_and_runs_where_that_runs() {
 }
 
 #[test]
-fn the_verdict_refers_to_a_dependency_that_is_stopped_on_the_secondary() {
+fn the_verdict_refers_to_a_dependency_that_is_stopped() {
     let mut w = dependent_pair();
     w.play("order = 'b', module = 'm2', do = 'stop'");
     for ms in [1_000, 10_000] {
@@ -241,6 +241,8 @@ fn the_verdict_refers_to_a_dependency_that_is_stopped_on_the_secondary() {
         let found = verdict(&w, &[A, B]);
         assert_eq!(found.dependency.as_deref(), Some("m2"), "{found:?}");
     }
+    w.play("order = 'a', module = 'm2', do = 'stop'\nexpect = 'a waits rule', within = '20s'");
+    assert_eq!(verdict(&w, &[A, B]).dependency.as_deref(), Some("m2"));
 }
 
 #[test]

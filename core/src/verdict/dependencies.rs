@@ -8,7 +8,11 @@ pub(super) fn limit(own: Verdict, module: &str, statements: &[NodeStatement<'_>]
     let ([node], Protection::Protected | Protection::Unprotected) =
         (&own.serving[..], own.protection)
     else {
-        return own;
+        let awaited = needed_mirrors(module, statements).find(|name| {
+            blames(&own.cause, name)
+                && Verdict::without_dependencies(name, statements).serving.is_empty()
+        });
+        return Verdict { dependency: awaited.map(str::to_owned), ..own };
     };
     let worst = needed_mirrors(module, statements)
         .map(|name| (name, Verdict::without_dependencies(name, statements)))
