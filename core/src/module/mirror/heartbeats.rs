@@ -1,0 +1,91 @@
+//! Reacts to the peer's heartbeats, and to their absence.
+
+use super::{Mirror, MirrorAction, MirrorMode};
+use crate::{
+    event::{Actor, EventKind},
+    machine::Out,
+    module::runner::ModuleKind,
+    status::StateReason,
+    time::Instant,
+    wire::message::MirrorSummary,
+};
+
+impl Mirror {
+    pub(super) fn peer_alive(&mut self, now: Instant, alive: bool, out: &mut Out<MirrorAction>) {
+        self.peer.alive = alive;
+        if alive {
+            self.peer.alive_since = now;
+            return;
+        }
+        self.peer.early = None;
+        if self.peer.shown.take().is_some() {
+            self.notify(EventKind::RemoteChanged { to: None }, out);
+        }
+        match self.mode {
+            MirrorMode::Promoting { .. }
+            | MirrorMode::Primary { .. }
+            | MirrorMode::Restarting { .. }
+            | MirrorMode::FailingBack { .. }
+            | MirrorMode::Stopping { .. } => {
+                self.lose_secondary(now, StateReason::NoHeartbeat, out);
+            }
+            MirrorMode::Secondary { .. } => self.primary_gone(now, Actor::NoHeartbeat, out),
+            MirrorMode::Waiting(_) => self.evaluate(now, out),
+            _ => {}
+        }
+    }
+
+    pub(super) fn heard(
+        &mut self,
+        now: Instant,
+        summary: MirrorSummary,
+        out: &mut Out<MirrorAction>,
+    ) {
+        let shown = (summary.state, summary.phase);
+        if self.peer.shown != Some(shown) {
+            self.peer.shown = Some(shown);
+            self.notify(EventKind::RemoteChanged { to: Some(shown) }, out);
+        }
+        if !(summary.serving && self.serving()) {
+            self.peer.unrivalled_at = now;
+        }
+        self.note_instability(now);
+        (self.peer.summary, self.peer.heard_at) = (Some(summary), now);
+        self.search.lost_primary_in_sync = false;
+        self.editions_heard(now, out);
+        self.cancel_obsolete_prim(out);
+        self.retirement_heard(out);
+        self.relink_if_due(now, out);
+        match self.mode {
+            MirrorMode::Waiting(_) => self.evaluate(now, out),
+            MirrorMode::Acquiring { .. } => self.reconsider_acquiring(now, out),
+            MirrorMode::Promoting { link: None, .. } => self.reconsider_promoting(now, out),
+            MirrorMode::Resuming { .. } => self.resume(now, out),
+            MirrorMode::Promoting { .. }
+            | MirrorMode::Primary { .. }
+            | MirrorMode::Restarting { .. }
+            | MirrorMode::FailingBack { .. } => {
+                self.end_idleness_if_peer_is_back(now);
+                self.secondary_heard(now, out);
+            }
+            MirrorMode::Secondary { .. } => {
+                self.primary_heard(now, out);
+                self.reconnect_if_uncounted(now);
+                self.return_to_preferred(now, out);
+                self.join_dependents(now, out);
+            }
+            _ => {}
+        }
+        self.move_if_handicapped(now, out);
+        if let Some(claim) = self.peer.early.take() {
+            self.claimed(now, &claim, out);
+            self.peer.early = None;
+        }
+    }
+
+    /// Returns the summary from the peer's latest heartbeat, or `None` if the peer is not
+    /// responding.
+    pub(super) fn summary(&self) -> Option<&MirrorSummary> {
+        self.peer.summary.as_ref().filter(|_| self.peer.alive)
+    }
+}
