@@ -87,6 +87,7 @@ pub struct Quorum {
     pinging: bool,
     ping_next: Option<Instant>,
     peer_alive: bool,
+    peer_abstains: bool,
     is_peer_outdated: bool,
     /// Whether there has been a sign of another primary since the witness's last grant.
     is_contested: bool,
@@ -118,6 +119,7 @@ impl Quorum {
             pinging: false,
             ping_next: None,
             peer_alive: false,
+            peer_abstains: false,
             is_peer_outdated: false,
             is_contested: false,
             was_last_man: false,
@@ -200,6 +202,30 @@ impl Quorum {
         self.ping_next = None;
     }
 
+    fn acquire(
+        &mut self,
+        now: Instant,
+        generation: Generation,
+        forced: bool,
+        history: Vec<Generation>,
+        out: &mut Out<QuorumAction>,
+    ) {
+        if self.wanted() {
+            return;
+        }
+        let refusal =
+            if now < self.bound_until { QuorumRefusal::BootHold } else { QuorumRefusal::NoAnswer };
+        self.stage = QuorumStage::Acquiring(Attempt {
+            forced,
+            inherits: false,
+            history,
+            began: now,
+            until: now + self.config.attempt,
+            refusal,
+        });
+        self.start_consent(now, generation, true, forced, out);
+    }
+
     fn acquired(&mut self, now: Instant, out: &mut Out<QuorumAction>) {
         self.stage = QuorumStage::Held;
         (self.is_contested, self.was_last_man) = (false, false);
@@ -238,9 +264,14 @@ impl Quorum {
         }
     }
 
+    /// Returns whether a node without a witness must wait for its peer's reply.
+    fn needs_consent(&self) -> bool {
+        self.peer_alive && !self.peer_abstains
+    }
+
     /// Applies the policy `none`, under which a peer that does not respond counts as dead.
     fn pursue_none(&mut self, now: Instant, out: &mut Out<QuorumAction>) {
-        if self.peer_alive {
+        if self.needs_consent() {
             return;
         }
         match &self.stage {
@@ -318,7 +349,7 @@ impl Quorum {
             QuorumStage::Held => self.committing.is_some(),
             QuorumStage::Idle => false,
         };
-        waits && !self.peer_alive && !self.pinging
+        waits && !self.needs_consent() && !self.pinging
     }
 
     fn committed(&mut self, out: &mut Out<QuorumAction>) {
@@ -395,7 +426,7 @@ impl Quorum {
     fn pinged(&mut self, now: Instant, reached: bool, out: &mut Out<QuorumAction>) {
         self.pinging = false;
         self.ping_next = Some(now + self.config.resend);
-        if self.peer_alive {
+        if self.needs_consent() {
             return;
         }
         match (&self.stage, reached) {
@@ -418,23 +449,7 @@ impl Machine for Quorum {
     fn handle(&mut self, now: Instant, input: QuorumInput, out: &mut Out<QuorumAction>) {
         match input {
             QuorumInput::Acquire { generation, forced, history } => {
-                if self.wanted() {
-                    return;
-                }
-                let refusal = if now < self.bound_until {
-                    QuorumRefusal::BootHold
-                } else {
-                    QuorumRefusal::NoAnswer
-                };
-                self.stage = QuorumStage::Acquiring(Attempt {
-                    forced,
-                    inherits: false,
-                    history,
-                    began: now,
-                    until: now + self.config.attempt,
-                    refusal,
-                });
-                self.start_consent(now, generation, true, forced, out);
+                self.acquire(now, generation, forced, history, out);
             }
             QuorumInput::CommitStandalone(generation) => {
                 self.commit_standalone(now, generation, out)
@@ -461,8 +476,12 @@ impl Machine for Quorum {
                 self.release(now, out);
             }
             QuorumInput::PeerAlive(alive) => {
-                self.peer_alive = alive;
+                (self.peer_alive, self.peer_abstains) = (alive, false);
                 self.was_last_man &= !alive;
+                self.pursue(now, out);
+            }
+            QuorumInput::PeerAbstains(abstains) => {
+                self.peer_abstains = abstains;
                 self.pursue(now, out);
             }
             QuorumInput::PeerServing | QuorumInput::PeerMayHoldLease => {

@@ -380,6 +380,11 @@ impl MirrorModule {
         }
         let steps = self.send_to_mirror(now, mirror::MirrorInput::Summary(summary));
         self.route(now, steps, out);
+        if !self.quorum.asks_witness() {
+            let input = quorum::QuorumInput::PeerAbstains(self.mirror.peer_abstains(now));
+            let steps = self.send_to_quorum(now, input);
+            self.route(now, steps, out);
+        }
     }
 }
 

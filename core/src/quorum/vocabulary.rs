@@ -50,6 +50,9 @@ pub enum QuorumInput {
     Release,
     /// The peer's heartbeats started (`true`) or stopped (`false`) arriving.
     PeerAlive(bool),
+    /// Whether the peer cannot hear a claim, and will stay passive. It matters only without a
+    /// witness.
+    PeerAbstains(bool),
     /// A heartbeat arrived from a peer that is serving. That peer relies on this node's promise not
     /// to take over for one lease length.
     PeerServing,

@@ -3,9 +3,10 @@
 use super::{Mirror, MirrorAction, MirrorMode};
 use crate::{
     event::{Actor, EventKind},
+    generation::CopyState,
     machine::Out,
     module::runner::ModuleKind,
-    status::StateReason,
+    status::{State, StateReason},
     time::Instant,
     wire::message::MirrorSummary,
 };
@@ -81,6 +82,20 @@ impl Mirror {
             self.claimed(now, &claim, out);
             self.peer.early = None;
         }
+    }
+
+    /// Returns whether the peer is heard but hears nothing, and will not take over by itself.
+    /// Without a witness, it counts like a silent peer, because its consent cannot be obtained.
+    pub fn peer_abstains(&self, now: Instant) -> bool {
+        let deaf_since = self.peer.echoed_at.max(self.peer.alive_since).max(self.unstable_at);
+        let stays_passive = |it: &MirrorSummary| {
+            it.backing
+                && it.state != State::Second
+                && (it.lineage.peer_in_sync || it.lineage.copy != CopyState::Consistent)
+        };
+        self.settings.procedure_options.replicated
+            && now > deaf_since + self.settings.timeout
+            && self.summary().is_some_and(stays_passive)
     }
 
     /// Returns the summary from the peer's latest heartbeat, or `None` if the peer is not
