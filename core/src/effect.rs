@@ -419,6 +419,8 @@ pub enum AddressRequest {
     Announce(Vec<VirtualIp>),
     /// Check that each address has a network interface, without adding any address.
     Look(Vec<VirtualIp>),
+    /// Ask whether another host has one of the addresses. The result is [`Outcome::Reached`].
+    Probe(Vec<VirtualIp>),
 }
 
 /// The result of an effect.
@@ -430,7 +432,7 @@ pub enum Outcome {
     /// reason and the remedy.
     Failed(String),
     Script(ScriptEnd),
-    /// Whether any host answered the ping.
+    /// Whether any host answered the ping, or the probe for an address.
     Reached(bool),
     /// The result of a checker's test.
     Probed(Finding),

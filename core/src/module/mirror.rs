@@ -49,6 +49,7 @@ mod secondary;
 mod settings;
 mod step;
 mod trouble;
+mod unheard;
 mod view;
 mod waiting;
 
@@ -403,6 +404,7 @@ impl Mirror {
         self.end_idleness_if_due(now);
         self.start_application_if_due(now, out);
         self.pursue_failback(now, out);
+        self.probe_address_if_due(now, out);
         self.watch_storage(now, out);
         self.recheck_addresses_if_due(now, out);
         self.note_reminders(out);
@@ -448,6 +450,7 @@ impl Mirror {
     pub fn deadline(&self) -> Option<Instant> {
         let soon = earliest(self.evaluate_at, self.following.again_at);
         let soon = earliest(soon, self.awaits_secondary_until());
+        let soon = earliest(soon, self.next_address_probe());
         let late = earliest(
             self.following.swap_until,
             earliest(self.parts_at(), self.runner.grace_period),

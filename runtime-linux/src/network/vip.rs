@@ -301,6 +301,13 @@ impl AddressSet for VirtualAddresses {
         place(&mut netlink, vip, &self.keeping.home).map(drop)
     }
 
+    fn is_held_elsewhere(&self, vip: &VirtualIp) -> Result<bool, VipError> {
+        let system = |error| VipError::System { addr: vip.addr, error };
+        let mut netlink = Netlink::open(NetlinkFamily::Route).map_err(system)?;
+        let place = place(&mut netlink, vip, &self.keeping.home)?;
+        Ok(detect::holder(&place.interface, vip.addr).map_err(system)?.is_some())
+    }
+
     fn command(&self, addr: IpAddr) -> AddTicket {
         self.own.lock().unwrap_or_else(PoisonError::into_inner).insert(addr);
         AddTicket(self.table().next_command(addr))

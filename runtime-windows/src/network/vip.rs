@@ -121,6 +121,14 @@ impl<N: NetworkStack> AddressSet for ModuleAddresses<N> {
         place.map(drop).map_err(|error| WindowsVipError::Failed { addr: vip.addr, error })
     }
 
+    fn is_held_elsewhere(&self, vip: &VirtualIp) -> Result<bool, WindowsVipError> {
+        let (stack, addr) = (&self.0.stack, vip.addr);
+        let place = stack.read().and_then(|network| network.place(vip));
+        let holder =
+            place.and_then(|it| stack.claimant(it.nic, addr, DuplicateDetection::Thorough));
+        holder.map(|it| it.is_some()).map_err(|error| WindowsVipError::Failed { addr, error })
+    }
+
     fn command(&self, addr: IpAddr) -> AddTicket {
         next_command(&mut self.0.commands(), addr)
     }

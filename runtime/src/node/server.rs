@@ -276,6 +276,11 @@ impl<S: ServerSystem, V: DataPath> Os for ServerOs<S, V> {
                 all.iter().for_each(|vip| addresses.announce(vip.addr));
                 Outcome::Done
             }
+            AddressRequest::Probe(all) => {
+                // The addition that follows reports why an address cannot be probed.
+                let answers = move |vip: &_| addresses.is_held_elsewhere(vip).unwrap_or(false);
+                Outcome::Reached(on_a_thread(move || all.iter().any(answers)).await)
+            }
             AddressRequest::Look(all) => {
                 let check = move || all.iter().try_for_each(|vip| addresses.check(vip));
                 outcome(on_a_thread(check).await)

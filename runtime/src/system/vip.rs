@@ -17,6 +17,9 @@ pub trait AddressSet: Send + Sync + 'static {
     /// host.
     fn check(&self, vip: &VirtualIp) -> Result<(), Self::Error>;
 
+    /// Returns whether another host answers for the address. The call blocks for one probe.
+    fn is_held_elsewhere(&self, vip: &VirtualIp) -> Result<bool, Self::Error>;
+
     /// Registers the intention to add an address, and returns a ticket for
     /// [`carry_out`](Self::carry_out), which runs on another thread. Any later removal cancels the
     /// addition, whether or not that thread has started.

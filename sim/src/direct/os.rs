@@ -285,7 +285,7 @@ impl DirectEngine<'_> {
                 machine.os.wanted_address = Some(op)
             }
             AddressRequest::Remove(_) => machine.os.wanted_address = None,
-            AddressRequest::Look(_) | AddressRequest::Announce(_) => {}
+            AddressRequest::Look(_) | AddressRequest::Probe(_) | AddressRequest::Announce(_) => {}
         }
         let lasts = machine.draw(200, 6_000);
         self.later(host, lasts, MachineInput::Address { op, request, tries: 0 });
@@ -332,6 +332,7 @@ impl DirectEngine<'_> {
                 Outcome::Done
             }
             AddressRequest::Look(_) => Outcome::Done,
+            AddressRequest::Probe(_) => Outcome::Reached(self.address_answers_elsewhere(host)),
             AddressRequest::Announce(_) => {
                 if self.machines[host.index()].os.address {
                     self.fact(Fact::Announced(host));

@@ -77,6 +77,7 @@ pub(super) struct RoleSearch {
     /// Whether the primary was lost while this copy was in sync, and has sent no heartbeat since.
     /// If something prevented the failover at that time, this node may still take over later.
     pub(super) lost_primary_in_sync: bool,
+    pub(super) address_probes: Option<super::unheard::AddressProbes>,
 }
 
 /// A secondary's timers for reconnecting and for a switchover.

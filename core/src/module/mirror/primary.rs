@@ -353,8 +353,8 @@ impl Mirror {
     fn met_primary(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
         use crate::quorum::policy::PolicyKind;
         let Some(summary) = self.summary() else { return };
-        // A peer that hears no heartbeats never consents, and cannot open while this node holds the
-        // virtual IP. This node has acknowledged nothing alone, so it can give way.
+        // A peer that has taken over and hears no heartbeats never consents, and cannot open while
+        // this node holds the virtual IP. Having acknowledged nothing alone, this node gives way.
         let is_deadlock = self.awaits_generation()
             && summary.state == State::Alone
             && self.settings.procedure_options.replicated

@@ -260,6 +260,9 @@ impl Mirror {
             self.no_address.take_if(|_| outcome == Outcome::Done);
             return;
         }
+        if self.address_probed(now, op, &outcome, out) {
+            return;
+        }
         if self.admission.standalone_op == Some(op) {
             self.admission.standalone_op = None;
             return;
