@@ -3,7 +3,7 @@
 
 use super::{
     FollowingProgress, Mirror, MirrorAction, MirrorMode, MirrorRecordPurpose, RoleSearch,
-    SWAP_LIMIT, SecondaryProgress,
+    SecondaryProgress,
     failback::{FailureSequel, PromotionStage},
     mode::StoppingSecondary,
     primary::KILL_LIMIT,
@@ -249,7 +249,7 @@ impl Mirror {
                 MirrorMode::Primary { .. } => self.hand_over(now, by, out),
                 _ => {
                     self.notify(EventKind::ActionCalled { action: ModuleAction::Swap, by }, out);
-                    self.following.swap_until = Some(now + SWAP_LIMIT);
+                    self.request_swap(now);
                 }
             },
             // `refusal` has already refused these commands, because they apply only to farms.

@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use super::{
-    Mirror, MirrorAction, MirrorMode, SWAP_LIMIT,
+    Mirror, MirrorAction, MirrorMode,
     placement::{DOUBTFUL_DELAY, HANDICAP_DELAY, comparison},
 };
 use crate::{
@@ -142,7 +142,7 @@ impl Mirror {
         if may_move && now >= since + delay {
             let by = comparison("a module that depends on this one can run only here".into());
             self.notify(EventKind::ActionCalled { action: ModuleAction::Swap, by }, out);
-            self.following.swap_until = Some(now + SWAP_LIMIT);
+            self.request_swap(now);
         } else if may_move {
             self.following.needed_since = Some(since);
         }

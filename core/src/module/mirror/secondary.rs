@@ -224,6 +224,12 @@ impl Mirror {
         self.recheck_primary(now, out);
     }
 
+    /// Asks the primary for its role, as soon as new probes have shown that the local disks work.
+    pub(super) fn request_swap(&mut self, now: Instant) {
+        self.following.swap_until = Some(now + SWAP_LIMIT);
+        self.storage.demand_proof();
+    }
+
     /// Call this for each heartbeat, before its time is noted.
     pub(super) fn note_instability(&mut self, now: Instant) {
         // A frozen daemon reads the queued heartbeats before it can count its peer as lost.
@@ -249,7 +255,7 @@ impl Mirror {
                 EventKind::ActionCalled { action: ModuleAction::Swap, by: Actor::DefaultPrimary },
                 out,
             );
-            self.following.swap_until = Some(now + SWAP_LIMIT);
+            self.request_swap(now);
         }
     }
 

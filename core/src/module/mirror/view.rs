@@ -111,6 +111,7 @@ impl Mirror {
             was_primary: record.was_primary,
             yielding: self.yields(),
             swap_wanted: self.following.swap_until.is_some()
+                && self.storage.is_proven()
                 && matches!(self.mode, MirrorMode::Secondary { data: FollowingProgress::Ready }),
             failover: self.settings.failover && self.is_healthy() && !self.is_held(),
             full_resync: self.full_resync,
