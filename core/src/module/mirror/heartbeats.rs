@@ -50,7 +50,7 @@ impl Mirror {
         if !(summary.serving && self.serving()) {
             self.peer.unrivalled_at = now;
         }
-        self.note_instability(now);
+        self.note_instability(now, out);
         (self.peer.summary, self.peer.heard_at) = (Some(summary), now);
         self.search.lost_primary_in_sync = false;
         self.editions_heard(now, out);

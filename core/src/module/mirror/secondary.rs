@@ -231,9 +231,20 @@ impl Mirror {
     }
 
     /// Call this for each heartbeat, before its time is noted.
-    pub(super) fn note_instability(&mut self, now: Instant) {
+    pub(super) fn note_instability(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
         // A frozen daemon reads the queued heartbeats before it can count its peer as lost.
-        if now.since(self.peer.heard_at) > self.settings.timeout * 2 / 3 || !self.is_healthy() {
+        let had_gap = now.since(self.peer.heard_at) > self.settings.timeout * 2 / 3;
+        if had_gap && self.following.is_preferred {
+            let text = "the failback of `defaultprim` is postponed, because heartbeats were missed";
+            self.notify(EventKind::Message(text.to_owned()), out);
+        }
+        // The request would otherwise take effect at the moment when the disk recovers.
+        if !self.is_healthy() && self.following.swap_until.take().is_some() {
+            self.following.is_preferred |= self.settings.preferred == PreferredPrimary::ThisNode;
+            let text = "swap: cancelled, because a disk of this node does not work";
+            self.notify(EventKind::Failure(text.to_owned()), out);
+        }
+        if had_gap || !self.is_healthy() {
             self.unstable_at = now;
         }
     }
