@@ -425,6 +425,7 @@ impl Checks {
             self.failover.bound.refresh(&self.resources);
             found = self.verdicts();
         }
+        self.failover.certain = self.settled_dependencies();
         for output in self.failover.decide(now, &found, self.posture) {
             match output {
                 FailoverOutput::Hold(reason) => out.push(ChecksOutput::Hold(reason)),

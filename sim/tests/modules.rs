@@ -261,8 +261,29 @@ fn a_dependent_follows_a_failover_without_waiting_for_handle_time() {
 }
 
 #[test]
+fn a_dependent_follows_a_switchover_and_a_start_without_the_delay_of_its_rule() {
+    let mut setup = dependent_setup(&["m2"]);
+    setup.checks.failover.handle_time = Duration::from_secs(15);
+    paired(TestCluster::new(setup)).play(
+        r#"
+        order = "a", module = "m2", do = "swap"
+        expect = "m2 b PRIM Ready, b PRIM Ready, a SECOND Ready", within = "5s"
+        order = "a", module = "m2", do = "stop"
+        expect = "a waits rule", within = "20s"
+        order = "b", module = "m2", do = "stop"
+        hold = "b runs", for = "10s"
+        expect = "b waits rule", within = "10s"
+        order = "b", module = "m2", do = "start"
+        expect = "b runs", within = "4s"
+        "#,
+    );
+}
+
+#[test]
 fn a_rule_that_has_stopped_firing_leaves_the_verdict() {
-    let mut w = dependent_pair();
+    let mut setup = dependent_setup(&["m2"]);
+    setup.restart_limit.retry = None;
+    let mut w = paired(TestCluster::new(setup));
     w.play(
         r#"
         order = "b", module = "m2", do = "stop"

@@ -60,11 +60,16 @@ struct PendingAction {
     verdict: RuleOutcome,
     /// The time at which the action becomes due, provided that the rules keep requesting it.
     at: Instant,
+    /// Whether the module has been asked for the action before.
+    is_repetition: bool,
 }
 
 #[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
 pub struct FailoverMachine {
     pub bound: BoundRules,
+    /// The resources whose states cannot be a passing glitch. A wait rule that depends only on them
+    /// begins and ends without the delay.
+    pub certain: Vec<String>,
     handle_time: Duration,
     posture: ModuleActivity,
     hold: HoldReason,
@@ -79,6 +84,7 @@ impl FailoverMachine {
         let rounded = u64::try_from(periods.saturating_mul(period_ns)).unwrap_or(u64::MAX);
         Self {
             bound,
+            certain: Vec::new(),
             handle_time: Duration::from_nanos(rounded),
             posture: ModuleActivity::Off,
             hold: HoldReason::Free,
@@ -174,7 +180,7 @@ impl FailoverMachine {
         }
         // The module may refuse the action, so request it again after `handle_time`.
         let at = now + self.handle_time.max(REPEAT_MIN);
-        self.candidate = Some(PendingAction { verdict: verdict.clone(), at });
+        self.candidate = Some(PendingAction { verdict: verdict.clone(), at, is_repetition: true });
         if verdict.action == RuleAction::Wait {
             self.hold = HoldReason::Rule(verdict.clone());
         }
@@ -184,11 +190,19 @@ impl FailoverMachine {
     /// Records `verdict` as the pending action, and returns whether the rules have requested that
     /// action continuously for `handle_time`.
     fn is_due(&mut self, now: Instant, verdict: RuleOutcome) -> bool {
-        let at = match &self.candidate {
-            Some(candidate) if candidate.verdict.action == verdict.action => candidate.at,
-            _ => now + self.handle_time,
+        let is_listed =
+            |text: &String| self.certain.iter().any(|name| text.split(' ').next() == Some(name));
+        let is_certain = matches!(verdict.action, RuleAction::Wait | RuleAction::Wakeup)
+            && !verdict.resources.is_empty()
+            && verdict.resources.iter().all(is_listed);
+        let earlier = self.candidate.as_ref().filter(|it| it.verdict.action == verdict.action);
+        let is_repetition = earlier.is_some_and(|it| it.is_repetition);
+        let at = match earlier {
+            _ if is_certain && !is_repetition => now,
+            Some(candidate) => candidate.at,
+            None => now + self.handle_time,
         };
-        self.candidate = Some(PendingAction { verdict, at });
+        self.candidate = Some(PendingAction { verdict, at, is_repetition });
         now >= at
     }
 

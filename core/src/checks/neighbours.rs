@@ -4,7 +4,7 @@
 //! On the other node, the dependent mirror is secondary. The dependency therefore holds back only
 //! its application there.
 
-use super::{Checks, ChecksOutput, checker::Checker};
+use super::{Checks, ChecksOutput, checker::Checker, failover::ModuleActivity};
 use crate::{
     machine::Out,
     probe::{Finding, Probe},
@@ -69,6 +69,19 @@ impl Checks {
     /// Returns the names of the modules on this node that a running checker monitors.
     pub fn dependencies(&self) -> impl Iterator<Item = &str> {
         self.checkers.iter().filter(|it| it.runs()).filter_map(neighbour_of)
+    }
+
+    /// Returns the resources of the dependencies to which this module reacts at once. A running
+    /// module still outwaits a short stop of its dependency, but not a move to the other node.
+    /// Without `maxloop_retry`, `handle_time` always applies.
+    pub(super) fn settled_dependencies(&self) -> Vec<String> {
+        let is_settled = |name| {
+            self.settings.restart_limit.retry.is_some()
+                && (self.posture == ModuleActivity::Waiting
+                    || self.classes.prim && self.following.contains_key::<str>(name))
+        };
+        let settled = self.checkers.iter().filter(|it| neighbour_of(it).is_some_and(is_settled));
+        settled.map(|it| it.settings().resource.to_string()).collect()
     }
 
     pub fn dependencies_can_take_over(&self) -> bool {
