@@ -27,6 +27,10 @@ pub(super) fn limit(own: Verdict, module: &str, statements: &[NodeStatement<'_>]
         Protection::NotRunning => (worst.protection, "does not work"),
         Protection::Unknown | Protection::RunsTwice => (Protection::Unknown, "may not work"),
     };
+    // A choice between this module's own copies must stay in view.
+    if own.choice.is_some() {
+        return Verdict { protection, ..own };
+    }
     let problem = format!("the module {name}, which this application needs, {finding}");
     let cause = VerdictCause::Trouble { node: node.clone(), problem };
     Verdict {
