@@ -98,7 +98,8 @@ impl Node {
         for action in actions.drain() {
             out.push(match action {
                 WitnessMonitorAction::Ask(mut request) => {
-                    if self.twins.look_alike() && self.modules.values().any(is_primary) {
+                    let holds_lease = |it| Module::asks_witness(it) && is_primary(it);
+                    if self.twins.look_alike() && self.modules.values().any(holds_lease) {
                         request.verb = WitnessVerb::DISTINGUISH;
                     }
                     let message = Message::Witness { module: NO_MODULE, request };
