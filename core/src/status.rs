@@ -193,8 +193,9 @@ impl fmt::Display for WaitReason {
             ),
             Self::PeerNotReady => f.write_str("waiting for the other node to become primary"),
             Self::InconsistentCopy => f.write_str(
-                "the primary was lost during resynchronisation, so this copy is inconsistent: \
-                 start the other node, or accept a mix of old and new data with `prim --force`",
+                "the primary was lost during resynchronisation or after a write had failed here, \
+                 so this copy is inconsistent: start the other node, or accept a mix of old and \
+                 new data with `prim --force`",
             ),
             Self::FailoverOff => f.write_str(
                 "failover is off: restart the other node, or run `stop` and then `prim` on this \

@@ -367,7 +367,10 @@ impl StreamConnection {
                 // The stream has ended or failed. First deliver the data that arrived earlier. The
                 // next call reports the end.
                 Ok(0) | Err(_) if self.input.buffer.len() > before => break,
-                Ok(0) => return Err(ErrorKind::UnexpectedEof.into()),
+                Ok(0) => {
+                    let text = "the other node closed the connection";
+                    return Err(io::Error::new(ErrorKind::UnexpectedEof, text));
+                }
                 // A short read means that the socket is empty, so another read is unnecessary.
                 Ok(count) if count < READ_BYTES => break,
                 Ok(_) => {}

@@ -41,12 +41,14 @@ words! {
         "{node} wartet auf den anderen Server, der möglicherweise neuere Daten hat."
         "{node} espera al otro servidor, que puede tener datos más recientes.";
     inconsistent(node)
-        "{node} is waiting: its resync was interrupted, so its data is inconsistent."
-        "{node} est en attente : sa resynchronisation a été interrompue et ses données sont \
-         incohérentes."
-        "{node} wartet: Die Resynchronisierung wurde unterbrochen, die Daten sind daher \
-         inkonsistent."
-        "{node} está en espera: su resincronización se interrumpió y sus datos son incoherentes.";
+        "{node} is waiting: its resync was interrupted or a write failed, so its data is \
+         inconsistent."
+        "{node} est en attente : sa resynchronisation a été interrompue ou une écriture a échoué, \
+         et ses données sont incohérentes."
+        "{node} wartet: Die Resynchronisierung wurde unterbrochen oder ein Schreibvorgang ist \
+         fehlgeschlagen, die Daten sind daher inkonsistent."
+        "{node} está en espera: su resincronización se interrumpió o falló una escritura, y sus \
+         datos son incoherentes.";
     failover_off(node)
         "{node} did not take over, because automatic failover is disabled."
         "{node} n’a pas pris le relais, car le basculement automatique est désactivé."

@@ -81,7 +81,8 @@ impl SourceDataPath {
         }
         self.gone.push(index);
         let place = self.directories[index].display();
-        let error = format!("the mount over {place} was aborted by another process or the kernel");
+        let error =
+            format!("the mount over {place} was aborted by fencing, another process or the kernel");
         self.state.reports.events.push(VolumeEvent::Failed { error });
     }
 
