@@ -12,7 +12,7 @@ use std::{
 
 use havre_linux::fuse::{MountedFileSystem, is_replicated};
 use rustix::{
-    process::{Pid, Signal, kill_process},
+    process::{Pid, Signal, WaitOptions, kill_process, waitpid},
     thread::{LinkNameSpaceType, UnshareFlags},
 };
 
@@ -233,5 +233,7 @@ impl Drop for RunningMachine {
             }
             std::thread::sleep(Duration::from_millis(1));
         }
+        let pid = Pid::from_child(&self.first);
+        std::thread::spawn(move || waitpid(Some(pid), WaitOptions::empty()));
     }
 }
