@@ -121,11 +121,11 @@ fn a_split_brain_is_reported_as_running_twice_and_then_requires_a_choice_of_data
 
 #[test]
 fn a_node_that_cannot_get_the_virtual_ip_does_not_count_as_running() {
-    let mut pair = TestCluster::judged(mirror(Policy::None), &[]);
+    let mut setup = mirror(Policy::None);
+    setup.replicated = false;
+    let mut pair = TestCluster::judged(setup, &[]);
     pair.become_pair();
-    pair.play("weather = 'a | b', loss = 1.0\nexpect = 'b waits not-up-to-date', within = '15s'");
-    pair.play("order = 'b', do = 'stop'\nexpect = 'b STOP', within = '5s'");
-    pair.play("order = 'b', do = 'prim'\nexpect = 'b ALONE Transient', within = '15s'");
+    pair.play("weather = 'a | b', loss = 1.0\nexpect = 'b ALONE Transient', within = '15s'");
     pair.play("hold = 'b ALONE Transient', for = '2s'");
     assert_verdict!(verdict(&pair, &[A, B]), Unprotected, Cause::NotHeard { .. });
 }

@@ -4,6 +4,9 @@
 //! the primary runs and acknowledges writes alone. The node then records its copy as outdated, so
 //! that it does not take over on old data when that primary reboots or dies.
 //!
+//! Under any policy, the same answers cancel a `prim`. The forced node could not start the
+//! application, but its old copy would replace the served one when the heartbeats return.
+//!
 //! Source: docs/adr/0003-consent-makes-outdated.md
 
 use std::time::Duration;
@@ -14,7 +17,7 @@ use crate::{
     event::EventKind,
     ids::OpId,
     machine::Out,
-    module::{record::RecordChange, runner::ModuleKind},
+    module::{decide::RequestedRole, record::RecordChange, runner::ModuleKind},
     quorum::policy::PolicyKind,
     status::WaitReason,
     time::Instant,
@@ -34,13 +37,18 @@ pub(super) struct AddressProbes {
 }
 
 impl Mirror {
-    /// Returns the probes that an unforced promotion must await, if any.
+    /// Returns the probes that a promotion must await, if any.
     pub(super) fn plan_address_probes(&self, now: Instant) -> Option<AddressProbes> {
-        let may_be_overtaken = self.settings.policy != PolicyKind::Lease
-            && !self.peer.alive
+        let has_history = self.runner.record_writer.durable().lineage.current.is_some();
+        let are_needed = self.settings.procedure_options.replicated
             && !self.settings.addresses.is_empty()
-            && self.lineage().peer_in_sync;
-        may_be_overtaken.then_some(AddressProbes { since: now, at: now, running: None })
+            && (self.may_be_left_behind() || has_history && self.search.requested.is_prim());
+        are_needed.then_some(AddressProbes { since: now, at: now, running: None })
+    }
+
+    /// Returns whether the peer may continue alone without any record that this node could see.
+    fn may_be_left_behind(&self) -> bool {
+        self.settings.policy != PolicyKind::Lease && self.lineage().peer_in_sync
     }
 
     pub(super) fn next_address_probe(&self) -> Option<Instant> {
@@ -83,14 +91,21 @@ impl Mirror {
                 Some(AddressProbes { at: now + PROBE_PERIOD, running: None, ..probes });
             return true;
         }
+        let result = match self.search.requested.is_prim() {
+            true => "`prim` is cancelled",
+            false => "this copy is now outdated",
+        };
         let text = format!(
-            "{} sends no heartbeats, but the virtual IP still answers, so this copy is now \
-             outdated; check the heartbeat network and its firewalls",
+            "{} sends no heartbeats, but the virtual IP still answers, so {result}; repair the \
+             heartbeat network, or stop the host that has the address",
             self.settings.peer_name
         );
         self.notify(EventKind::Warning(text), out);
-        (self.outdated, self.search.lost_primary_in_sync) = (true, false);
-        self.persist(vec![RecordChange::Outdated], MirrorRecordPurpose::Note, out);
+        self.search.requested = RequestedRole::None;
+        if self.may_be_left_behind() {
+            (self.outdated, self.search.lost_primary_in_sync) = (true, false);
+            self.persist(vec![RecordChange::Outdated], MirrorRecordPurpose::Note, out);
+        }
         self.give_up(now, from, WaitReason::NotUpToDate, out);
         true
     }
