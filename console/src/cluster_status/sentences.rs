@@ -24,12 +24,24 @@ use super::{ClusterStatus, ModuleOverview};
 use crate::words::Language;
 
 /// Says what happens if the only serving node fails.
-fn outlook(l: Language, verdict: &Verdict, only: &str) -> String {
+fn outlook(
+    l: Language,
+    cluster_status: &ClusterStatus,
+    module: &ModuleOverview,
+    only: &str,
+) -> String {
+    let verdict = &module.verdict;
+    let will_wait = |node: &String| {
+        let status = cluster_status.status(node, &module.name);
+        node != only && status.is_some_and(|it| it.wait == Some(WaitReason::NotUpToDate))
+    };
     let is_unguarded = |it: &VerdictAdvice| {
         matches!(it, VerdictAdvice::NoWitness | VerdictAdvice::WitnessSwitchedOff)
     };
     match &verdict.cause {
-        VerdictCause::NotHeard { .. } if verdict.advice.iter().any(is_unguarded) => {
+        VerdictCause::NotHeard { .. }
+            if verdict.advice.iter().any(is_unguarded) && !module.members.iter().any(will_wait) =>
+        {
             words::if_it_fails_unheard(l, only)
         }
         _ => words::if_it_fails(l, only),
@@ -102,7 +114,7 @@ fn refined_finding(
     if let (Protection::Unprotected, [only]) = (verdict.protection, &verdict.serving[..])
         && lacks_standby(&verdict.cause)
     {
-        cause = format!("{cause} {}", outlook(l, verdict, only));
+        cause = format!("{cause} {}", outlook(l, cluster_status, module, only));
     }
     let status = |node: &String| cluster_status.status(node, &module.name);
     match &verdict.cause {
