@@ -28,6 +28,7 @@ pub use self::{
     advice::VerdictAdvice,
     cause::{Responsible, VerdictCause},
     choice::DataChoice,
+    dependencies::needed_modules,
 };
 use crate::{
     status::{Impediment, NodeStatus},

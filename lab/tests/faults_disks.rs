@@ -1,5 +1,6 @@
 //! Tests disk faults: the new primary's disk fails during a switchover, the secondary cannot write
-//! records to its state directory, and a mirror and its dependency have full disks.
+//! records to its state directory, and a mirror and its dependency have full disks or must
+//! return to an evacuated node.
 
 use std::{
     fs,
@@ -80,7 +81,10 @@ fn a_maintenance_tool_sees_the_real_file_system_while_the_pair_runs() {
 fn dependent_mirrors() -> OperatedCluster {
     let mut site = OperatedCluster::build(|place| {
         let own = place.join("data");
-        let mut front = mirror(&own.join("front/files"), &[]);
+        let start = ("start_prim", "#!/bin/sh\n[ ! -e \"$SAFEVAR/broken\" ]\n");
+        let mut front = mirror(&own.join("front/files"), &[start]);
+        let retries = r#"<service onstartfailure="stop" maxloop_retry="5s""#;
+        front.userconfig = front.userconfig.replace("<service", retries);
         front.name = "front".into();
         let checker = r#"<check><module name="db"/></check></service>"#;
         front.userconfig = front.userconfig.replace("</service>", checker);
@@ -101,6 +105,16 @@ fn dependent_mirrors() -> OperatedCluster {
         assert_eq!(site.whole(module), 0);
     }
     site
+}
+
+#[test]
+fn a_failed_evacuation_brings_a_dependent_back_together_with_its_dependency() {
+    need::root();
+    let site = dependent_mirrors();
+    fs::write(site.cluster.state_dir(1).join("broken"), "").expect("writes");
+    let output = site.refused(0, "evacuate");
+    assert!(output.contains("db was started on node1 again"), "{output}");
+    site.reaches(0, "front", &[State::Alone, State::Prim]);
 }
 
 #[test]

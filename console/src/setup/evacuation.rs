@@ -6,7 +6,8 @@
 //! node could then take the application back.
 //!
 //! The modules leave one at a time. If the other node turns out to be unable to start applications,
-//! only one application is affected, and its module is started again on the evacuated node.
+//! only one application is affected, and its module is started again on the evacuated node, along
+//! with the modules that it needs.
 
 mod job;
 mod page;
@@ -25,8 +26,8 @@ use havre_core::{
 };
 use havre_runtime::api::client::AdminClient;
 
-use self::plan::EvacuationSurvey;
 pub use self::plan::{Departure, has_reached};
+use self::plan::{EvacuationSurvey, dependencies};
 use crate::routes::RouteTable;
 
 pub const DRAIN_SECONDS_DEFAULT: u64 = 60;
@@ -75,8 +76,8 @@ impl NodeEvacuation {
     pub async fn run(&self, plan: &EvacuationPlan) -> Result<()> {
         let node = &plan.before.name;
         let emptied = async {
-            for (name, _) in &plan.departures {
-                self.leave(node, name).await?;
+            for (name, planned) in &plan.departures {
+                self.leave(&plan.before, name, planned).await?;
             }
             let left = self.settled_survey().await?.departures()?;
             left.first().map_or(Ok(()), |(name, _)| bail!("{name} was started meanwhile"))
@@ -109,7 +110,7 @@ impl NodeEvacuation {
     }
 
     /// Moves one module off the node `from`.
-    async fn leave(&self, from: &str, name: &str) -> Result<()> {
+    async fn leave(&self, from: &NodeStatus, name: &str, planned: &Departure) -> Result<()> {
         // Check again that the module can leave, because moving the previous modules may have taken
         // minutes.
         let Some(departure) = self.settled_survey().await?.departure_of(name)? else {
@@ -125,15 +126,24 @@ impl NodeEvacuation {
         let stopped = |module: &ModuleStatus| has_reached(module, &[State::Stop]);
         let here = self.watch(&self.client, name, self.timeout_seconds, stopped).await?;
         ensure!(stopped(&here), "{name} is still stopping: see `havre log -m {name}` there");
-        let Departure::HandOver { to } = departure else { return Ok(()) };
-        let Err(failure) = self.await_takeover(&to, name).await else {
+        // A dependent may have stopped serving while its dependency was moving.
+        let Departure::HandOver { to } = planned.min(&departure) else { return Ok(()) };
+        let Err(failure) = self.await_takeover(to, name).await else {
             return (self.report)(&format!("{name}: runs on {to}\n"));
         };
-        let sequel = match self.client.give(name, ModuleCommand::Start, None).await {
+        let mut sequel = String::new();
+        for name in dependencies(from, name).into_iter().rev().chain([name]) {
+            sequel += &format!("\n  {}", self.start_again(&from.name, name).await);
+        }
+        bail!("{failure:#}\n  see why: havre -H {to} log -m {name}{sequel}")
+    }
+
+    /// Starts a module on the node that it has left, and returns the result as a sentence.
+    async fn start_again(&self, from: &str, name: &str) -> String {
+        match self.client.give(name, ModuleCommand::Start, None).await {
             Ok(_) => format!("{name} was started on {from} again, so that it can fail back"),
             Err(error) => format!("{error}; to fail back, run: havre -H {from} start -m {name}"),
-        };
-        bail!("{failure:#}\n  see why: havre -H {to} log -m {name}\n  {sequel}")
+        }
     }
 
     async fn await_takeover(&self, to: &str, name: &str) -> Result<()> {

@@ -54,7 +54,7 @@ fn blames(cause: &VerdictCause, name: &str) -> bool {
         .any(|it| it.split(' ').next().and_then(|it| it.strip_prefix("module.")) == Some(name))
 }
 
-/// Returns the mirrors that `module` needs, directly or through others. Cycles are allowed.
+/// Returns the mirrors that `module` needs, directly or through others.
 fn needed_mirrors<'a>(
     module: &'a str,
     statements: &[NodeStatement<'a>],
@@ -62,14 +62,26 @@ fn needed_mirrors<'a>(
     let safeguards = |name: &'a str| {
         statements.iter().filter_map(move |it| Report::of(name, *it)?.module.safeguards.as_ref())
     };
+    let direct = |dependent| {
+        let names = safeguards(dependent).flat_map(|it| &it.dependencies);
+        names.filter(|name| safeguards(name).next().is_some())
+    };
+    needed_modules(module, direct).into_iter()
+}
+
+/// Returns all modules that `module` needs, given the `direct` needs of each. Cycles are allowed.
+pub fn needed_modules<'a, Names: Iterator<Item = &'a String>>(
+    module: &'a str,
+    direct: impl Fn(&'a str) -> Names,
+) -> Vec<&'a str> {
     let (mut found, mut visited) = (vec![module], 0);
     while let Some(&dependent) = found.get(visited) {
-        for name in safeguards(dependent).flat_map(|it| &it.dependencies) {
-            if !found.contains(&name.as_str()) && safeguards(name).next().is_some() {
+        for name in direct(dependent) {
+            if !found.contains(&name.as_str()) {
                 found.push(name);
             }
         }
         visited += 1;
     }
-    found.into_iter().skip(1)
+    found.split_off(1)
 }

@@ -3,8 +3,9 @@
 use std::fmt;
 
 use anyhow::{Context, Result, anyhow, ensure};
-use havre_core::status::{
-    Arbiter, DrainState, MemberStanding, ModuleStatus, NodeStatus, Phase, State,
+use havre_core::{
+    status::{Arbiter, DrainState, MemberStanding, ModuleStatus, NodeStatus, Phase, State},
+    verdict::needed_modules,
 };
 use thiserror::Error;
 
@@ -16,6 +17,14 @@ pub fn has_reached(module: &ModuleStatus, states: &[State]) -> bool {
             State::Stop | State::Wait => module.phase == Phase::NotReady,
             _ => module.phase == Phase::Ready,
         }
+}
+
+/// Returns the modules that must run on `node` before the module `name` can.
+pub(super) fn dependencies<'a>(node: &'a NodeStatus, name: &'a str) -> Vec<&'a str> {
+    needed_modules(name, |dependent| {
+        let module = node.modules.iter().filter(move |it| it.name == dependent);
+        module.flat_map(|it| &it.safeguards).flat_map(|it| &it.dependencies)
+    })
 }
 
 /// The status of the node that is being evacuated, and the status of its peers.
@@ -78,6 +87,8 @@ impl EvacuationSurvey {
             }
         }
         ensure!(obstacles.is_empty(), "{obstacles}");
+        // A dependent could not start on the other node before the modules that it needs.
+        departures.sort_by_cached_key(|(name, _)| dependencies(&self.own, name).len());
         departures.sort_by(|a, b| a.1.cmp(&b.1));
         Ok(departures)
     }
