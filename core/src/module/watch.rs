@@ -175,7 +175,10 @@ impl ModuleChecks {
         status.starts = self.starts;
         status.checks = self.checks.status(now);
         if let Some(safeguards) = &mut status.safeguards {
-            safeguards.dependencies = self.checks.dependencies().map(str::to_owned).collect();
+            safeguards.dependencies = match status.state {
+                crate::status::State::Stop => self.checks.neighbours().map(str::to_owned).collect(),
+                _ => self.checks.dependencies().map(str::to_owned).collect(),
+            };
         }
         for it in status.commands.iter_mut().filter(|it| self.only_cancels_retry(it.command)) {
             it.refusal = None;

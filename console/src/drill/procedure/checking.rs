@@ -39,6 +39,17 @@ impl RunningDrill<'_> {
         noticed + rules.period + rules.handle_time + CHECKER_MARGIN
     }
 
+    /// Names the dependents whose start has failed on `node`, since they pull this module back.
+    fn failed_dependents(&self, node: &str) -> String {
+        let cluster = self.console.cluster_status();
+        let modules = cluster.modules.iter().filter_map(|it| cluster.status(node, &it.name));
+        let failed = modules.filter(|module| {
+            let mut needed = module.safeguards.iter().flat_map(|it| &it.dependencies);
+            module.failed_script.is_some() && needed.any(|it| it == self.name)
+        });
+        failed.map(|it| it.name.clone() + ", which depends on it, did not start; ").collect()
+    }
+
     /// Waits until every checker has seen the application work on a node, and until each has had
     /// time to look again. If that fails, the outage counts from when the application last worked.
     pub(super) async fn checkers(&mut self, node: &str) -> Result<StepEnd> {
@@ -60,7 +71,8 @@ impl RunningDrill<'_> {
             let named = if missing.is_empty() { String::new() } else { missing.join(", ") + "; " };
             ensure!(
                 is_serving,
-                "the application has not kept working; {named}{}",
+                "the application has not kept working; {named}{}{}",
+                self.failed_dependents(node),
                 trouble(node, status)
             );
             let state = |checker: &CheckerSettings| {
