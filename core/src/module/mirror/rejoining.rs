@@ -52,8 +52,11 @@ impl Mirror {
 
     /// Returns the generation in which this waiting node can rejoin now.
     pub(super) fn generation_to_rejoin(&self) -> Option<Generation> {
+        // The peer must first have flushed its copy and recorded its role. Otherwise a power cut
+        // could leave both copies on record as not flushed.
         let is_promoting = self
             .summary()
+            .filter(|it| it.was_primary || !self.settings.procedure_options.on_receipt)
             .is_some_and(|it| (it.state, it.phase) == (State::Alone, Phase::Transient));
         self.shared_generation()
             .filter(|_| is_promoting && self.yields() && self.search.lent.is_some())
