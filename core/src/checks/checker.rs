@@ -93,11 +93,21 @@ struct RunningChecker {
     /// Until this time, a missing process counts as still starting and not as dead.
     late_until: Instant,
     seen_up: bool,
+    /// A watch and a probe run concurrently, so a failure from before the application's start can
+    /// arrive after a success. These fields say whether their next findings are certainly newer.
+    watch_follows_up: bool,
+    probe_follows_up: bool,
     /// Whether the checker program has set its resource with `havre set -r`. If so, its exit status
     /// is ignored.
     resource_set: bool,
     /// How many times the monitored module's application has been started, or 0 if not known yet.
     starts: u64,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum FindingSource {
+    Watch,
+    Probe,
 }
 
 #[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
@@ -148,6 +158,8 @@ impl Checker {
             hangs_at: None,
             late_until: first + self.settings.interval,
             seen_up: false,
+            watch_follows_up: false,
+            probe_follows_up: false,
             resource_set: false,
             starts: 0,
         });
@@ -187,6 +199,7 @@ impl Checker {
         }
         let op = take_op();
         running.pending_probe = Some(op);
+        running.probe_follows_up = running.seen_up;
         running.next = now + self.settings.interval;
         running.resource_set = false;
         // A checker program that has set its resource with `havre set` may run for ever. Only this
@@ -214,7 +227,7 @@ impl Checker {
         out.push(CheckerOutput::Effect(Effect::Unwatch { module, checker }));
         let limit = self.settings.limit.unwrap_or_default();
         let text = format!("no answer within {} ms", limit.as_millis());
-        self.found(now, &Finding::Down(text), out);
+        self.judge(now, &Finding::Down(text), FindingSource::Probe, out);
     }
 
     /// Makes the next probe due immediately. If a probe is in progress, the next probe starts when
@@ -232,6 +245,7 @@ impl Checker {
         if let Some(running) = self.running.as_mut() {
             running.late_until = now + self.settings.interval;
             running.seen_up = false;
+            (running.watch_follows_up, running.probe_follows_up) = (false, false);
         }
     }
 
@@ -263,12 +277,23 @@ impl Checker {
                 return true;
             }
         }
-        self.found(now, finding, out);
+        self.judge(now, finding, FindingSource::Probe, out);
         true
     }
 
-    /// Handles the finding of a probe or a watch, and reports the resulting state of the resource.
+    /// Handles the finding of a watch.
     pub fn found(&mut self, now: Instant, finding: &Finding, out: &mut Out<CheckerOutput>) {
+        self.judge(now, finding, FindingSource::Watch, out);
+    }
+
+    /// Reports the state of the resource that results from a finding.
+    fn judge(
+        &mut self,
+        now: Instant,
+        finding: &Finding,
+        source: FindingSource,
+        out: &mut Out<CheckerOutput>,
+    ) {
         let by = self.settings.by;
         let Some(running) = self.running.as_mut() else { return };
         let (healthy, detail) = match finding {
@@ -296,12 +321,17 @@ impl Checker {
         };
         if healthy {
             running.seen_up = true;
+            running.watch_follows_up |= source == FindingSource::Watch;
             return self.report(ResourceState::Up, detail, out);
         }
+        let follows_up = match source {
+            FindingSource::Watch => running.watch_follows_up,
+            FindingSource::Probe => running.probe_follows_up,
+        };
         // A process that the start script has just launched may not exist or respond yet.
         if matches!(finding, Finding::Count(_) | Finding::Down(_))
             && self.settings.starts_with_application
-            && !running.seen_up
+            && !follows_up
             && now < running.late_until
         {
             running.next = running.next.min(now + APPEARING_PERIOD).min(running.late_until);

@@ -134,6 +134,28 @@ fn a_death_is_repaired_only_when_its_count_is_durable() {
 }
 
 #[test]
+fn a_scan_from_before_the_start_of_the_process_is_no_death() {
+    for is_watch_first in [true, false] {
+        let mut checks = fresh(ProcessAction::Restart);
+        let sent = [feed(&mut checks, 0, primary()), time_passes(&mut checks, 0)];
+        let op = sent.iter().flatten().find_map(|it| match it {
+            ChecksOutput::Effect(Effect::Probe { op, checker: CheckerId(0), .. }) => Some(*op),
+            _ => None,
+        });
+        let probed = |count| {
+            ChecksInput::Completed(op.expect("a probe"), Outcome::Probed(Finding::Count(count)))
+        };
+        let (new, old) = if is_watch_first {
+            (process_count(1), probed(0))
+        } else {
+            (probed(1), process_count(0))
+        };
+        feed(&mut checks, 0, new);
+        assert_eq!(write_of(&feed(&mut checks, 0, old)), None);
+    }
+}
+
+#[test]
 fn a_full_disk_does_not_keep_an_application_from_being_repaired() {
     let mut checks = fresh(ProcessAction::StopStart);
     feed(&mut checks, 0, primary());
