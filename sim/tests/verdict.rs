@@ -120,6 +120,17 @@ fn a_split_brain_is_reported_as_running_twice_and_then_requires_a_choice_of_data
 }
 
 #[test]
+fn no_last_resort_is_offered_while_the_virtual_ip_of_a_silent_node_answers() {
+    let mut pair = TestCluster::judged(mirror(Policy::None), &[]);
+    pair.become_pair();
+    pair.play("weather = 'a | b', loss = 1.0\nexpect = 'b waits not-up-to-date', within = '15s'");
+    pair.run_ms(3_000);
+    assert_eq!(assert_verdict!(verdict(&pair, &[B]), Unknown, Cause::NotHeard { .. }).choice, None);
+    pair.play("power_cut = 'a'\nhold = 'b waits not-up-to-date', for = '2s'");
+    assert_eq!(verdict(&pair, &[B]).choice, Some(DataChoice::LostServer));
+}
+
+#[test]
 fn a_node_that_cannot_get_the_virtual_ip_does_not_count_as_running() {
     let mut setup = mirror(Policy::None);
     setup.replicated = false;

@@ -75,6 +75,9 @@ pub struct MirrorSafeguards {
     /// Says why a witness that responds cannot be used.
     #[serde(default)]
     pub witness_problem: Option<String>,
+    /// Whether another host keeps answering for the virtual IP, although the peer is silent.
+    #[serde(default)]
+    pub address_answers: bool,
     /// The problem that this node has detected in its disks or in replication, if any.
     #[serde(default)]
     pub impediment: Option<super::Impediment>,

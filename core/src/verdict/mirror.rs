@@ -290,6 +290,15 @@ fn is_asking(member: &Member<'_>) -> bool {
 fn not_running(pair: [&Member<'_>; 2]) -> Verdict {
     let choice = choice::needed(pair);
     let has_silent = pair.iter().any(|member| member.shown.is_none());
+    for [left, lost] in [pair, [pair[1], pair[0]]] {
+        if lost.shown.is_none() && left.safeguards().is_some_and(|it| it.address_answers) {
+            return Verdict::new(
+                Protection::Unknown,
+                VerdictCause::NotHeard { node: lost.name() },
+                &[],
+            );
+        }
+    }
     // During a membership change, this node may be unable to ask the witness about its peer.
     let is_changing = |member: &&&Member<'_>| member.awaits_members() || member.distrusts_witness();
     if let Some(left) = pair.iter().find(is_changing).filter(|_| has_silent) {

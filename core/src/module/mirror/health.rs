@@ -164,7 +164,7 @@ impl Mirror {
         let (is_still_needed, input) = match self.proof {
             None => return,
             Some(AwaitedProof::Standalone(_)) if self.is_about_to_yield() => return,
-            Some(AwaitedProof::Promotion { .. }) if self.search.address_probes.is_some() => return,
+            Some(AwaitedProof::Promotion { .. }) if self.awaits_address_probes() => return,
             Some(AwaitedProof::Promotion { generation, forced }) => (
                 matches!(self.mode, MirrorMode::Acquiring { .. } | MirrorMode::Resuming { .. }),
                 QuorumInput::Acquire { generation, forced, history: self.proven_history() },

@@ -26,6 +26,7 @@ use crate::{
 /// It outlasts the address of a dead daemon, and the fencing of a primary whose ping has failed.
 const ANSWER_LIMIT: Duration = Duration::from_secs(4);
 const PROBE_PERIOD: Duration = Duration::from_millis(100);
+const STATUS_PERIOD: Duration = Duration::from_secs(1);
 
 /// The probes for the virtual IP that precede a request to the quorum.
 #[derive(Debug, Clone, Copy, serde::Serialize, serde::Deserialize)]
@@ -34,6 +35,8 @@ pub(super) struct AddressProbes {
     /// When the running probe was sent, or when the next one is due.
     at: Instant,
     running: Option<OpId>,
+    /// Whether the address has kept answering. Further probes only keep the status current.
+    are_conclusive: bool,
 }
 
 impl Mirror {
@@ -43,7 +46,16 @@ impl Mirror {
         let are_needed = self.settings.procedure_options.replicated
             && !self.settings.addresses.is_empty()
             && (self.may_be_left_behind() || has_history && self.search.requested.is_prim());
-        are_needed.then_some(AddressProbes { since: now, at: now, running: None })
+        let new = AddressProbes { since: now, at: now, running: None, are_conclusive: false };
+        are_needed.then_some(new).or(self.search.address_probes)
+    }
+
+    pub(super) fn awaits_address_probes(&self) -> bool {
+        self.search.address_probes.is_some_and(|it| !it.are_conclusive)
+    }
+
+    pub(super) fn address_answers(&self) -> bool {
+        self.search.address_probes.is_some_and(|it| it.are_conclusive)
     }
 
     /// Returns whether the peer may continue alone without any record that this node could see.
@@ -57,8 +69,13 @@ impl Mirror {
 
     /// This function is called after every input and every timeout.
     pub(super) fn probe_address_if_due(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
+        let are_of_use = match self.mode {
+            MirrorMode::Acquiring { .. } => true,
+            MirrorMode::Stopping { .. } | MirrorMode::Waiting(_) => self.address_answers(),
+            _ => false,
+        };
         // A peer that is heard again is asked for its consent instead.
-        if self.peer.alive || !matches!(self.mode, MirrorMode::Acquiring { .. }) {
+        if self.peer.alive || !are_of_use {
             self.search.address_probes = None;
         }
         if self.next_address_probe().is_some_and(|at| now >= at)
@@ -82,15 +99,20 @@ impl Mirror {
         let Some(probes) = self.search.address_probes.take_if(|it| it.running == Some(op)) else {
             return false;
         };
-        let (Outcome::Reached(true), &MirrorMode::Acquiring { from, .. }) = (outcome, &self.mode)
-        else {
-            return true;
-        };
-        if probes.at < probes.since + ANSWER_LIMIT {
+        if *outcome == Outcome::Reached(true) {
+            let are_conclusive = probes.at >= probes.since + ANSWER_LIMIT;
+            let at = now + if are_conclusive { STATUS_PERIOD } else { PROBE_PERIOD };
             self.search.address_probes =
-                Some(AddressProbes { at: now + PROBE_PERIOD, running: None, ..probes });
-            return true;
+                Some(AddressProbes { at, running: None, are_conclusive, ..probes });
+            if are_conclusive && !probes.are_conclusive {
+                self.give_way_to_unheard(now, out);
+            }
         }
+        true
+    }
+
+    fn give_way_to_unheard(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
+        let MirrorMode::Acquiring { from, .. } = self.mode else { return };
         let result = match self.search.requested.is_prim() {
             true => "`prim` is cancelled",
             false => "this copy is now outdated",
@@ -107,6 +129,5 @@ impl Mirror {
             self.persist(vec![RecordChange::Outdated], MirrorRecordPurpose::Note, out);
         }
         self.give_up(now, from, WaitReason::NotUpToDate, out);
-        true
     }
 }

@@ -230,6 +230,7 @@ impl Mirror {
             // The module's checks fill in this field.
             dependencies: Vec::new(),
             witness_problem: None,
+            address_answers: self.address_answers(),
             impediment: self.impediment(now),
             writes_fail: self.application
                 && self.storage.lack_of_room().is_some()
