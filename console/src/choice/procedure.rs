@@ -160,6 +160,10 @@ fn sees_primary(status: &ModuleStatus) -> bool {
     status.peers.iter().filter_map(|peer| peer.state).any(|(state, _)| is_primary(state))
 }
 
+fn address_answers(status: &ModuleStatus) -> bool {
+    status.safeguards.as_ref().is_some_and(|it| it.address_answers)
+}
+
 struct Steps<'a> {
     chosen: &'a ChosenData,
     console: &'a Console,
@@ -210,7 +214,8 @@ impl<'a> Steps<'a> {
                 .await?;
         }
         let serves = |own: &ModuleStatus| is_primary(own.state) && own.phase == Phase::Ready;
-        match self.until(keep, serves).await {
+        match self.until(keep, |own| serves(own) || address_answers(own)).await {
+            Ok(()) if address_answers(&self.status(keep).await?) => return self.withdraw().await,
             // The node has not obtained a lease from the witness. Start the secondary, whose vote
             // provides the quorum instead.
             Err(ChoiceFailure::Stuck { state: State::Wait, .. }) if restores => {
@@ -228,6 +233,18 @@ impl<'a> Steps<'a> {
             self.give(other, ModuleCommand::Second { full_resync: false }).await?;
         }
         outcome
+    }
+
+    /// Handles a `prim` that the node has cancelled. With its former settings, the node becomes
+    /// secondary by itself when the network is repaired.
+    async fn withdraw(&self) -> Result<(), ChoiceFailure> {
+        let ChosenData { keep, other, witness, .. } = self.chosen;
+        if *witness == Some(WitnessChange::Drop) {
+            self.stop(keep).await?;
+            self.set_quorum(None, &[keep]).await?;
+            self.give(keep, ModuleCommand::Start).await?;
+        }
+        Err(ChoiceFailure::OutOfReach(other.clone()))
     }
 
     async fn stop(&self, node: &str) -> Result<(), ChoiceFailure> {
