@@ -264,12 +264,14 @@ impl Checks {
     }
 
     pub fn status(&self, now: Instant) -> ChecksStatus {
+        let late = self.checkers.iter().filter(|it| it.is_late());
         ChecksStatus {
             resources: self.resources.status(),
             rule: self.failover.status(),
             restart_limit: self.restart_limit.status(now),
             switches: self.record.switches,
             never_enabled: self.never_enabled(),
+            late: late.map(|it| it.settings().resource.to_string()).collect(),
         }
     }
 

@@ -120,6 +120,9 @@ pub struct ChecksStatus {
     /// the module stops.
     #[serde(default)]
     pub never_enabled: Vec<IdleChecker>,
+    /// The resources of a started application that are missing, but still have time to appear.
+    #[serde(default)]
+    pub late: Vec<String>,
 }
 
 /// A checker that does not run until its class is enabled with `errd enable`.

@@ -39,6 +39,7 @@ fn module() -> ModuleStatus {
         },
         switches: SwitchPositions { errd: false, ..SwitchPositions::default() },
         never_enabled: Vec::new(),
+        late: Vec::new(),
     };
     module
 }

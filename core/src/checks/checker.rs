@@ -97,6 +97,8 @@ struct RunningChecker {
     /// arrive after a success. These fields say whether their next findings are certainly newer.
     watch_follows_up: bool,
     probe_follows_up: bool,
+    /// Whether the last finding was a failure that counts as a slow start.
+    is_late: bool,
     /// Whether the checker program has set its resource with `havre set -r`. If so, its exit status
     /// is ignored.
     resource_set: bool,
@@ -138,6 +140,11 @@ impl Checker {
             && self.running.as_ref().is_some_and(|it| !it.seen_up)
     }
 
+    /// Returns whether a part of the application is missing, but still has time to appear.
+    pub(super) fn is_late(&self) -> bool {
+        self.running.as_ref().is_some_and(|it| it.is_late)
+    }
+
     pub fn switch(&mut self, now: Instant, on: bool, out: &mut Out<CheckerOutput>) {
         if on == self.runs() {
             return;
@@ -160,6 +167,7 @@ impl Checker {
             seen_up: false,
             watch_follows_up: false,
             probe_follows_up: false,
+            is_late: false,
             resource_set: false,
             starts: 0,
         });
@@ -253,7 +261,7 @@ impl Checker {
     /// exit status will be ignored.
     pub fn note_resource_set(&mut self) {
         if let Some(running) = self.running.as_mut() {
-            running.resource_set = true;
+            (running.resource_set, running.is_late) = (true, false);
         }
     }
 
@@ -296,6 +304,7 @@ impl Checker {
     ) {
         let by = self.settings.by;
         let Some(running) = self.running.as_mut() else { return };
+        running.is_late = false;
         let (healthy, detail) = match finding {
             Finding::Up => (true, String::new()),
             Finding::Down(text) => (false, text.clone()),
@@ -334,6 +343,7 @@ impl Checker {
             && !follows_up
             && now < running.late_until
         {
+            running.is_late = true;
             running.next = running.next.min(now + APPEARING_PERIOD).min(running.late_until);
             return;
         }

@@ -633,3 +633,13 @@ fn a_start_is_in_vain_only_if_the_process_has_never_appeared() {
         assert_eq!(calls(&done)[0].is_start_in_vain, first_count == 0);
     }
 }
+
+#[test]
+fn a_process_is_reported_as_late_until_it_appears() {
+    let mut checks = fresh(ProcessAction::Restart);
+    feed(&mut checks, 0, primary());
+    feed(&mut checks, 1, process_count(0));
+    assert_eq!(checks.status(at(1)).late, ["proc.app"]);
+    feed(&mut checks, 5, process_count(1));
+    assert!(checks.status(at(5)).late.is_empty());
+}

@@ -176,6 +176,10 @@ impl<'a> Member<'a> {
         if let Some(problem) = status.problem.clone().filter(|_| status.commands.is_empty()) {
             return Some(VerdictCause::Trouble { node, problem });
         }
+        if !status.checks.late.is_empty() {
+            let late = status.checks.late.iter().map(|it| format!("{it} has not appeared yet"));
+            return Some(VerdictCause::CheckFails { node, resources: late.collect() });
+        }
         let rule = status.checks.rule.as_ref()?;
         (rule.at.is_some() && rule.action != RuleAction::Wakeup.word())
             .then(|| VerdictCause::CheckFails { node, resources: rule.resources.clone() })
