@@ -114,7 +114,7 @@ pub struct ModuleCall {
     pub services: Option<String>,
     /// The reason to show while the module waits. It is set only if `verb` is `Wait`.
     pub wait: Option<WaitReason>,
-    /// Whether the application has not worked since its start scripts ended.
+    /// Whether the application has worked at most for a moment since its start scripts ended.
     pub is_start_in_vain: bool,
 }
 

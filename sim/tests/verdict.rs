@@ -19,6 +19,7 @@ use havre_sim::{
     direct::MODULE,
     net::HostId,
     plan::{ClusterSetup, Policy},
+    scenario::Scenario,
 };
 
 use crate::cluster::{A, B, POLICIES, TestCluster, mirror};
@@ -389,4 +390,23 @@ fn a_mirror_is_no_better_protected_than_the_mirrors_that_it_needs() {
     assert_eq!(found([1, 2, 0], Some(Impediment::CommitsHeld)), Protection::Unprotected);
     assert_eq!(found([1, 2, 0], Some(Impediment::CannotGoOnAlone)), Protection::NotRunning);
     assert_eq!(found([1, 0, 0], Some(Impediment::CannotGoOnAlone)), Protection::Protected);
+}
+
+#[test]
+fn an_early_death_is_remembered_until_a_start_on_that_node_has_lasted() {
+    let watched = "format = 1\nname = 'watched'\ntimeline = [{ at = '10s', end = true }]\n\
+        [[check]]\nkind = 'process'\nident = 'app'\nwhen = 'prim'\naction = 'restart'";
+    let checks = Scenario::parse("watched", watched).expect("it is valid").plan.setup.checks;
+    for (lasts_ms, expected) in [(800, Protection::Unprotected), (5_000, Protection::Protected)] {
+        let setup = ClusterSetup { checks: checks.clone(), ..mirror(Policy::Lease) };
+        let mut pair = TestCluster::judged(setup, &[]);
+        pair.become_pair();
+        pair.play("order = 'a', do = 'swap'\nexpect = 'b PRIM Ready', within = '5s'");
+        pair.run_ms(300);
+        pair.play("check = 'b', of = 'proc.app', do = 'fails'");
+        pair.run_ms(lasts_ms);
+        pair.play("order = 'b', do = 'swap'\nexpect = 'a PRIM Ready', within = '5s'");
+        pair.run_ms(3_000);
+        assert_eq!(verdict(&pair, &[A, B]).protection, expected);
+    }
 }

@@ -29,6 +29,8 @@ use crate::{
 
 /// The interval between probes while the checker waits for a newly started process to appear.
 const APPEARING_PERIOD: Duration = Duration::from_millis(500);
+/// If the application dies within this time, its start counts as failed.
+const PROBATION: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct CheckerSettings {
@@ -99,6 +101,7 @@ struct RunningChecker {
     probe_follows_up: bool,
     /// Whether the last finding was a failure that counts as a slow start.
     is_late: bool,
+    started_at: Instant,
     /// Whether the checker program has set its resource with `havre set -r`. If so, its exit status
     /// is ignored.
     resource_set: bool,
@@ -133,11 +136,16 @@ impl Checker {
         self.running.is_some()
     }
 
-    /// Returns whether a part of the application is down, and has not been up since its start.
-    pub(super) fn has_never_come_up(&self) -> bool {
+    /// Returns whether a part of the application is down, and has been up at most for a moment.
+    pub(super) fn has_started_in_vain(&self, now: Instant) -> bool {
         self.settings.class == CheckerClass::Prim
             && self.state == ResourceState::Down
-            && self.running.as_ref().is_some_and(|it| !it.seen_up)
+            && self.running.as_ref().is_some_and(|it| !it.seen_up || self.is_on_probation(now))
+    }
+
+    /// Returns whether it is too early to count the application's start as successful.
+    pub(super) fn is_on_probation(&self, now: Instant) -> bool {
+        self.running.as_ref().is_some_and(|it| it.is_late || now < it.started_at + PROBATION)
     }
 
     /// Returns whether a part of the application is missing, but still has time to appear.
@@ -168,6 +176,7 @@ impl Checker {
             watch_follows_up: false,
             probe_follows_up: false,
             is_late: false,
+            started_at: now,
             resource_set: false,
             starts: 0,
         });

@@ -9,9 +9,7 @@
 use std::time::Duration;
 
 use super::{
-    Checks, ChecksOutput, ModuleCall,
-    checker::{Checker, DirectAction},
-    failover::ModuleActivity,
+    Checks, ChecksOutput, ModuleCall, checker::DirectAction, failover::ModuleActivity,
     restart_limit::RestartLimitOutcome,
 };
 use crate::{
@@ -85,6 +83,11 @@ impl Checks {
         self.writes.iter().any(|(_, call)| call.is_some())
     }
 
+    /// Returns whether the application has appeared, and has outlived its first moments.
+    pub fn has_start_lasted(&self, now: Instant) -> bool {
+        self.classes.prim && !self.checkers.iter().any(|it| it.is_on_probation(now))
+    }
+
     /// Counts a detected failure and then asks the module for the repair action. If the count
     /// exceeds `maxloop`, asks for a stop instead.
     ///
@@ -110,7 +113,7 @@ impl Checks {
             resources: found.resources,
         });
         let is_start_in_vain = found.origin == FailureOrigin::Application
-            && self.checkers.iter().any(Checker::has_never_come_up);
+            && self.checkers.iter().any(|it| it.has_started_in_vain(now));
         let call = match verdict {
             RestartLimitOutcome::Go => ModuleCall {
                 verb: verb_of(found.action),

@@ -623,14 +623,14 @@ proptest! {
 }
 
 #[test]
-fn a_start_is_in_vain_only_if_the_process_has_never_appeared() {
-    for first_count in [0, 1] {
+fn a_start_is_in_vain_if_the_process_never_appears_or_dies_at_once() {
+    for (first_count, death, is_in_vain) in [(0, 31, true), (1, 31, false), (1, 1, true)] {
         let mut checks = fresh(ProcessAction::StopStart);
         feed(&mut checks, 0, primary());
         feed(&mut checks, 1, process_count(first_count));
-        let (op, _) = write_of(&feed(&mut checks, 31, process_count(0))).expect("a write");
+        let (op, _) = write_of(&feed(&mut checks, death, process_count(0))).expect("a write");
         let done = feed(&mut checks, 32, ChecksInput::Completed(op, Outcome::Done));
-        assert_eq!(calls(&done)[0].is_start_in_vain, first_count == 0);
+        assert_eq!(calls(&done)[0].is_start_in_vain, is_in_vain);
     }
 }
 

@@ -279,6 +279,8 @@ pub struct Mirror {
     /// The reason why the last takeover failed. It is kept until a promotion succeeds.
     takeover_failure: TakeoverFailure,
     after_failure: FailureSequel,
+    /// Whether the checkers have found a start to be in vain, and no later start has lasted.
+    is_on_probation: bool,
     edition: EditionWatch,
     restraint: MirrorRestraint,
     retirement: WitnessRetirement,
@@ -355,6 +357,7 @@ impl Mirror {
             is_shut_down: false,
             takeover_failure: beginning.saved.record.takeover_failure.clone(),
             after_failure: FailureSequel::Nothing,
+            is_on_probation: false,
             edition: EditionWatch::default(),
             restraint: MirrorRestraint::default(),
             retirement: WitnessRetirement::None,

@@ -64,6 +64,8 @@ pub enum ChecksRequest {
     Failover(bool),
     /// Set whether a started module stays in WAIT until the checks release it.
     Holds(bool),
+    /// The application has outlived its start, which makes up for an earlier start in vain.
+    StartLasted,
 }
 
 /// A module whose application is checked.
@@ -95,6 +97,7 @@ pub struct ModuleChecks {
     /// The last [`ChecksRequest::Depends`].
     dependency: Option<WaitReason>,
     starts: u64,
+    has_start_lasted: bool,
 }
 
 impl ModuleChecks {
@@ -111,7 +114,14 @@ impl ModuleChecks {
         let checks = checks.numbered_after(*last_number);
         let links = links.iter().take(LINKS_MAX);
         let links = links.map(|link| ResourceName::new("heartbeat", link)).collect();
-        Self { checks, links, reported: ModuleFacts::default(), dependency: None, starts: 0 }
+        Self {
+            checks,
+            links,
+            reported: ModuleFacts::default(),
+            dependency: None,
+            starts: 0,
+            has_start_lasted: false,
+        }
     }
 
     /// Passes settings from the checks to a module that was just created or reconfigured. An
@@ -303,6 +313,10 @@ impl ModuleChecks {
     pub fn settle(&mut self, now: Instant, kind: &mut impl CheckedModule, out: &mut Out<Effect>) {
         let mut rounds = 0;
         loop {
+            let has_lasted = self.checks.has_start_lasted(now);
+            if !std::mem::replace(&mut self.has_start_lasted, has_lasted) && has_lasted {
+                kind.on_checks_request(now, ChecksRequest::StartLasted, out);
+            }
             let facts = kind.facts();
             let reported = std::mem::replace(&mut self.reported, facts);
             if facts == reported {

@@ -98,6 +98,7 @@ impl Mirror {
         match request {
             ChecksRequest::Called(call) => {
                 if call.is_start_in_vain {
+                    self.is_on_probation = true;
                     self.takeover_failure.script = Some(ScriptName::StartPrim.file_name().into());
                 }
                 self.called(now, call, out);
@@ -109,6 +110,7 @@ impl Mirror {
                 self.search.failover_off &= !on;
                 self.settings.failover = on;
             }
+            ChecksRequest::StartLasted => self.is_on_probation = false,
             ChecksRequest::Holds(holds) => self.runner.holds = holds,
         }
     }

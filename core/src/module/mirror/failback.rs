@@ -310,7 +310,8 @@ impl Mirror {
     pub(super) fn note_reminders(&mut self, out: &mut Out<MirrorAction>) {
         if matches!(self.mode, MirrorMode::Primary { .. }) {
             // With `onstartfailure="ignore"`, a node is primary even if its start script failed.
-            self.takeover_failure.script = self.runner.start_failed.map(str::to_owned);
+            let earlier = self.takeover_failure.script.take().filter(|_| self.is_on_probation);
+            self.takeover_failure.script = self.runner.start_failed.map(str::to_owned).or(earlier);
             self.after_failure = FailureSequel::Nothing;
         }
         let unfinished = UnfinishedWork {
@@ -326,7 +327,8 @@ impl Mirror {
     /// Returns the start script that failed in the last takeover. During a new attempt, there is
     /// none yet. A secondary still reports it, because only a successful start proves a repair.
     pub(super) fn failed_takeover_script(&self) -> Option<String> {
-        let is_trying = self.after_failure != FailureSequel::Nothing && !self.mode.follows();
+        let is_trying = self.after_failure != FailureSequel::Nothing && !self.mode.follows()
+            || matches!(self.mode, MirrorMode::Primary { .. });
         self.takeover_failure.script.clone().filter(|_| !is_trying)
     }
 
