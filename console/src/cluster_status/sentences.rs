@@ -226,8 +226,7 @@ fn is_starting(status: &ModuleStatus) -> bool {
 
 /// Returns whether a node has working disks, but has lost power before it flushed its copy.
 fn lacks_last_writes(status: &ModuleStatus) -> bool {
-    status.lineage.copy == CopyState::NotFlushed
-        && status.safeguards.as_ref().is_none_or(|it| it.impediment.is_none())
+    status.safeguards.as_ref().is_some_and(|it| it.is_not_flushed && it.impediment.is_none())
 }
 
 /// Returns why `node` is waiting, and what to do about it.

@@ -78,6 +78,9 @@ pub struct MirrorSafeguards {
     /// Whether another host keeps answering for the virtual IP, although the peer is silent.
     #[serde(default)]
     pub address_answers: bool,
+    /// Whether this node may have lost received writes that were only in its memory.
+    #[serde(default)]
+    pub is_not_flushed: bool,
     /// The problem that this node has detected in its disks or in replication, if any.
     #[serde(default)]
     pub impediment: Option<super::Impediment>,

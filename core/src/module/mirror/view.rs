@@ -231,6 +231,7 @@ impl Mirror {
             dependencies: Vec::new(),
             witness_problem: None,
             address_answers: self.address_answers(),
+            is_not_flushed: self.lineage().copy == CopyState::NotFlushed,
             impediment: self.impediment(now),
             writes_fail: self.application
                 && self.storage.lack_of_room().is_some()
