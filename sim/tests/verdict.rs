@@ -405,6 +405,7 @@ fn an_early_death_is_remembered_until_a_start_on_that_node_has_lasted() {
         pair.run_ms(300);
         pair.play("check = 'b', of = 'proc.app', do = 'fails'");
         pair.run_ms(lasts_ms);
+        assert_eq!(verdict(&pair, &[A, B]).protection, expected);
         pair.play("order = 'b', do = 'swap'\nexpect = 'a PRIM Ready', within = '5s'");
         pair.run_ms(3_000);
         assert_eq!(verdict(&pair, &[A, B]).protection, expected);

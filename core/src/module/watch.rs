@@ -313,14 +313,10 @@ impl ModuleChecks {
     pub fn settle(&mut self, now: Instant, kind: &mut impl CheckedModule, out: &mut Out<Effect>) {
         let mut rounds = 0;
         loop {
-            let has_lasted = self.checks.has_start_lasted(now);
-            if !std::mem::replace(&mut self.has_start_lasted, has_lasted) && has_lasted {
-                kind.on_checks_request(now, ChecksRequest::StartLasted, out);
-            }
             let facts = kind.facts();
             let reported = std::mem::replace(&mut self.reported, facts);
             if facts == reported {
-                return;
+                break;
             }
             rounds += 1;
             assert!(
@@ -330,6 +326,10 @@ impl ModuleChecks {
             for input in self.changes(reported, facts) {
                 self.feed_checks(now, input, kind, out);
             }
+        }
+        let has_lasted = self.checks.has_start_lasted(now);
+        if !std::mem::replace(&mut self.has_start_lasted, has_lasted) && has_lasted {
+            kind.on_checks_request(now, ChecksRequest::StartLasted, out);
         }
     }
 
@@ -400,6 +400,8 @@ impl ModuleChecks {
             match action {
                 checks::ChecksOutput::Effect(effect) => out.push(effect),
                 checks::ChecksOutput::Call(call) => {
+                    // The probation must end even if the module does not restart the application.
+                    self.has_start_lasted = false;
                     kind.on_checks_request(now, ChecksRequest::Called(call), out)
                 }
                 checks::ChecksOutput::Hold(reason) => {

@@ -78,6 +78,9 @@ pub struct MirrorSafeguards {
     /// Whether another host keeps answering for the virtual IP, although the peer is silent.
     #[serde(default)]
     pub address_answers: bool,
+    /// Whether the application has only just been started again after a start in vain.
+    #[serde(default)]
+    pub is_on_probation: bool,
     /// Whether this node may have lost received writes that were only in its memory.
     #[serde(default)]
     pub is_not_flushed: bool,

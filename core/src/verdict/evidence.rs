@@ -6,6 +6,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use super::{NodeStatement, Protection, Verdict, VerdictCause};
 use crate::{
+    effect::ScriptName,
     mutant::{self, Mutant},
     rules::RuleAction,
     status::{
@@ -179,6 +180,10 @@ impl<'a> Member<'a> {
         if !status.checks.late.is_empty() {
             let late = status.checks.late.iter().map(|it| format!("{it} has not appeared yet"));
             return Some(VerdictCause::CheckFails { node, resources: late.collect() });
+        }
+        if self.safeguards().is_some_and(|it| it.is_on_probation) {
+            let script = ScriptName::StartPrim.file_name().to_owned();
+            return Some(VerdictCause::StartFailed { node, script });
         }
         let rule = status.checks.rule.as_ref()?;
         (rule.at.is_some() && rule.action != RuleAction::Wakeup.word())

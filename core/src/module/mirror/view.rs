@@ -231,6 +231,8 @@ impl Mirror {
             dependencies: Vec::new(),
             witness_problem: None,
             address_answers: self.address_answers(),
+            is_on_probation: self.is_on_probation
+                && matches!(self.mode, MirrorMode::Primary { .. }),
             is_not_flushed: self.lineage().copy == CopyState::NotFlushed,
             impediment: self.impediment(now),
             writes_fail: self.application
