@@ -128,7 +128,13 @@ pub enum ChecksOutput {
     Hold(Option<WaitReason>),
     /// An administrator has turned the `failover` switch on or off.
     Failover(bool),
+    /// A drill has seen the application fail on this node.
+    DrillFailed,
 }
+
+/// The detector in whose name a drill reports that the application does not last on a node. An
+/// earlier release counts the report as one ordinary failure.
+pub const DRILL_DETECTOR: &str = "havre-drill";
 
 #[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
 pub struct Checks {

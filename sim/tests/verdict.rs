@@ -7,8 +7,9 @@
 use std::time::Duration;
 
 use havre_core::{
+    checks::DRILL_DETECTOR,
     config::module::StartFailure,
-    effect::Command,
+    effect::{Command, RestartLimitCommand},
     status::{Impediment, NodeStatus, WaitReason},
     verdict::{
         DataChoice, NodeStatement, Protection, STATEMENT_AGE_MAX, Verdict, VerdictAdvice,
@@ -410,4 +411,17 @@ fn an_early_death_is_remembered_until_a_start_on_that_node_has_lasted() {
         pair.run_ms(3_000);
         assert_eq!(verdict(&pair, &[A, B]).protection, expected);
     }
+}
+
+#[test]
+fn the_report_of_a_drill_is_remembered_until_the_application_starts_on_that_node() {
+    let mut pair = TestCluster::judged(mirror(Policy::Lease), &[]);
+    pair.become_pair();
+    let verb = RestartLimitCommand::Increment { by: DRILL_DETECTOR.into() };
+    pair.ask(B, Command::Loop { module: MODULE, verb });
+    pair.run_ms(3_000);
+    assert_verdict!(verdict(&pair, &[A, B]), Unprotected, Cause::StartFailed { .. });
+    pair.play("order = 'a', do = 'swap'\nexpect = 'b PRIM Ready', within = '5s'");
+    pair.run_ms(3_000);
+    assert_verdict!(verdict(&pair, &[A, B]), Protected, Cause::PairReady { .. });
 }

@@ -68,6 +68,8 @@ pub(super) struct RunningDrill<'a> {
     outage: Option<Duration>,
     /// The nodes on which the application has failed during this drill.
     failed_on: Vec<String>,
+    /// The node whose checkers have found the application dead.
+    died_on: Option<String>,
 }
 
 fn is_primary(status: &ModuleStatus) -> bool {
@@ -97,8 +99,18 @@ impl<'a> RunningDrill<'a> {
     ) -> Result<Self> {
         let module = console.cluster_status().module(name).and_then(|it| it.installed.clone());
         let module = module.context("the module is not configured on this node")?;
-        let (interrupted_at, outage, failed_on) = Default::default();
-        Ok(Self { console, caller, name, module, record, interrupted_at, outage, failed_on })
+        let (interrupted_at, outage, failed_on, died_on) = Default::default();
+        Ok(Self {
+            console,
+            caller,
+            name,
+            module,
+            record,
+            interrupted_at,
+            outage,
+            failed_on,
+            died_on,
+        })
     }
 
     /// Performs the pending steps, and stores the record after each.
@@ -473,6 +485,7 @@ impl<'a> RunningDrill<'a> {
             if is_in_service {
                 self.end_interruption();
                 if command.is_none() {
+                    self.report_death().await?;
                     return self.await_protection().await;
                 }
             }

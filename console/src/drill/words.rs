@@ -168,8 +168,10 @@ words! {
         "Von jedem Server einen Testalarm senden"
         "Enviar una alarma de prueba desde cada servidor";
     is_back()
-        "The application runs and is protected" "L’application fonctionne et est protégée"
-        "Die Anwendung läuft und ist geschützt" "La aplicación funciona y está protegida";
+        "The application runs and the copies are in sync"
+        "L’application fonctionne et les copies sont synchronisées"
+        "Die Anwendung läuft und die Kopien sind synchron"
+        "La aplicación funciona y las copias están sincronizadas";
     not_requested() "not requested" "non demandé" "nicht angefordert" "no solicitado";
     earlier_failure()
         "an earlier step failed" "une étape précédente a échoué"

@@ -216,6 +216,11 @@ impl Checks {
             ChecksCommand::Class(class, on) => self.enable(now, class, on, out),
             ChecksCommand::Loop(verb) => {
                 match verb {
+                    RestartLimitCommand::Increment { by } if by == super::DRILL_DETECTOR => {
+                        let text = "a drill has seen the application fail on this node".to_owned();
+                        self.notify(EventKind::Detected(text), out);
+                        out.push(ChecksOutput::DrillFailed);
+                    }
                     RestartLimitCommand::Increment { by } => {
                         self.restart_limit.increment(now);
                         let text = format!("incloop called by {by}");

@@ -66,6 +66,8 @@ pub enum ChecksRequest {
     Holds(bool),
     /// The application has outlived its start, which makes up for an earlier start in vain.
     StartLasted,
+    /// Count the last start on this node as failed.
+    DrillFailed,
 }
 
 /// A module whose application is checked.
@@ -406,6 +408,9 @@ impl ModuleChecks {
                 }
                 checks::ChecksOutput::Hold(reason) => {
                     kind.on_checks_request(now, ChecksRequest::Held(reason), out)
+                }
+                checks::ChecksOutput::DrillFailed => {
+                    kind.on_checks_request(now, ChecksRequest::DrillFailed, out)
                 }
                 checks::ChecksOutput::Failover(on) => {
                     kind.on_checks_request(now, ChecksRequest::Failover(on), out)

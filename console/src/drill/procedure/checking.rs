@@ -4,11 +4,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use havre_core::{
-    checks::{checker::CheckerSettings, settings::ChecksSettings},
+    checks::{DRILL_DETECTOR, checker::CheckerSettings, settings::ChecksSettings},
     config::module::CheckerClass,
     probe::Probe,
     resource::ResourceState,
 };
+use havre_runtime::api::routes::checks::LoopCommand;
 
 use super::{CHECKER_MARGIN, DrillOmission, RunningDrill, StepEnd, serves, trouble};
 
@@ -62,11 +63,13 @@ impl RunningDrill<'_> {
         let starts = self.status(node).await?.starts;
         let (mut missing, mut works_since) = (Vec::new(), None::<Instant>);
         let limit = self.checker_limit(&checkers) + dwell;
+        let mut has_died = false;
         let checked = self.watch(node, limit, |status| {
             let counts = status.checks.restart_limit.count;
             if !serves(status) && self.is_taken_back() && counts == 0 && missing.is_empty() {
                 return Ok(Some(StepEnd::NotTried(DrillOmission::TakenBack)));
             }
+            has_died |= counts > 0 || status.starts != starts;
             let is_serving = serves(status) && status.starts == starts;
             let named = if missing.is_empty() { String::new() } else { missing.join(", ") + "; " };
             ensure!(
@@ -94,7 +97,17 @@ impl RunningDrill<'_> {
         if end.is_err() {
             self.interrupted_at.get_or_insert(worked_at);
             self.failed_on.push(node.to_owned());
+            self.died_on = (has_died || !missing.is_empty()).then(|| node.to_owned());
         }
         end
+    }
+
+    /// Makes the verdict remember a death, however long after the start it came. Call this when the
+    /// application has left that node, because a start there erases the report.
+    pub(super) async fn report_death(&self) -> Result<()> {
+        let Some(node) = &self.died_on else { return Ok(()) };
+        let client = self.client(node);
+        let reply = client.restart_limit(self.name, LoopCommand::IncLoop, Some(DRILL_DETECTOR));
+        reply.await.map(drop).with_context(|| format!("cannot report the failure to {node}"))
     }
 }

@@ -40,8 +40,10 @@ impl CheckedModule for FarmModule {
             ChecksRequest::Called(call) => self.called(now, call, out),
             ChecksRequest::Held(reason) => self.runner.hold(reason),
             // A farm has no failover, and no secondary.
-            ChecksRequest::Failover(_) | ChecksRequest::StartLasted | ChecksRequest::Depends(_) => {
-            }
+            ChecksRequest::Failover(_)
+            | ChecksRequest::StartLasted
+            | ChecksRequest::DrillFailed
+            | ChecksRequest::Depends(_) => {}
             ChecksRequest::Holds(holds) => self.runner.holds = holds,
         }
         self.settle(now, out);

@@ -111,6 +111,11 @@ impl Mirror {
                 self.settings.failover = on;
             }
             ChecksRequest::StartLasted => self.is_on_probation = false,
+            ChecksRequest::DrillFailed => {
+                self.takeover_failure
+                    .script
+                    .get_or_insert_with(|| ScriptName::StartPrim.file_name().into());
+            }
             ChecksRequest::Holds(holds) => self.runner.holds = holds,
         }
     }
