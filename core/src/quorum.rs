@@ -89,6 +89,8 @@ pub struct Quorum {
     peer_alive: bool,
     peer_abstains: bool,
     is_peer_outdated: bool,
+    /// The end of [`QuorumSettings::notice_period`]. Only consent can begin a generation earlier.
+    notice_until: Instant,
     /// Whether there has been a sign of another primary since the witness's last grant.
     is_contested: bool,
     /// Whether this node was the last man standing when it released the permission, and has heard
@@ -121,6 +123,7 @@ impl Quorum {
             peer_alive: false,
             peer_abstains: false,
             is_peer_outdated: false,
+            notice_until: Instant::ZERO,
             is_contested: false,
             was_last_man: false,
             bound_until: now + hold,
@@ -276,8 +279,8 @@ impl Quorum {
         }
         match &self.stage {
             QuorumStage::Acquiring(_) => self.acquired(now, out),
-            QuorumStage::Held => self.committed(out),
-            QuorumStage::Idle => {}
+            QuorumStage::Held if now >= self.notice_until => self.committed(out),
+            QuorumStage::Held | QuorumStage::Idle => {}
         }
     }
 
@@ -432,6 +435,9 @@ impl Quorum {
         match (&self.stage, reached) {
             (QuorumStage::Acquiring(_), true) => self.acquired(now, out),
             (QuorumStage::Acquiring(_), false) => self.refuse(now, QuorumRefusal::NoAnswer, out),
+            (QuorumStage::Held, true) if now < self.notice_until => {
+                self.ping_next = Some(self.notice_until);
+            }
             (QuorumStage::Held, true) => self.committed(out),
             (QuorumStage::Held, false) if self.committing.is_some() => {
                 self.idle();
@@ -476,6 +482,9 @@ impl Machine for Quorum {
                 self.release(now, out);
             }
             QuorumInput::PeerAlive(alive) => {
+                if self.peer_alive && !alive && self.held() && !self.is_peer_outdated {
+                    self.notice_until = now + self.config.notice_period;
+                }
                 (self.peer_alive, self.peer_abstains) = (alive, false);
                 self.was_last_man &= !alive;
                 self.pursue(now, out);
@@ -536,6 +545,9 @@ impl Machine for Quorum {
                 Some(self.lease.next_acquire().max(self.witness_from(attempt)))
             }
             (PolicyKind::Lease, _) => Some(self.lease.next_held()),
+            (PolicyKind::None, _) if self.committing.is_some() && !self.needs_consent() => {
+                Some(self.notice_until)
+            }
             (PolicyKind::Ping, _) if self.ping_due() => self.ping_next,
             _ => None,
         };

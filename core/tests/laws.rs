@@ -400,6 +400,7 @@ proptest! {
             lease: Duration::from_millis(750),
             attempt: Duration::from_millis(1500),
             resend: Duration::from_millis(75),
+            notice_period: Duration::from_millis(500),
         };
         testkit::run(|| Quorum::new(config.clone(), Incarnation(5), Instant::ZERO), &steps);
     }

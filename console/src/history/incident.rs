@@ -27,6 +27,8 @@ const SAME_CAUSE_MS: u64 = 3_000;
 const SAME_COMMAND_MS: u64 = 120_000;
 /// If the settings change within this time after a stop, they are the reason for the stop.
 const SAME_CHANGE_MS: u64 = 600_000;
+/// A generation that follows the state ALONE later than this was postponed by an idle primary.
+const HELD_MS_MAX: u64 = 10_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
@@ -316,6 +318,15 @@ impl Cutter<'_> {
             self.settings_changed(mark, note);
         }
         match event.kind() {
+            // Writes continue only with the new generation, which may come after the state ALONE.
+            Some(EventKind::GenerationBegun(_)) => {
+                if let Some(open) = self.open().filter(|it| it.writes_paused_ms > 0) {
+                    let paused_ms = mark.at_ms - open.began_ms;
+                    if !open.interrupted && paused_ms < open.writes_paused_ms + HELD_MS_MAX {
+                        open.writes_paused_ms = paused_ms;
+                    }
+                }
+            }
             Some(EventKind::ScriptStarted { script }) if script.starts_with("stop") => {
                 self.failed_starts.remove(&mark.node);
             }

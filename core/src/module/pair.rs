@@ -85,6 +85,7 @@ impl MirrorModule {
                 lease,
                 attempt: settings.timeout.max(lease * 2),
                 resend: (lease / 10).max(Duration::from_millis(5)),
+                notice_period: settings.notice_period(),
             },
             beginning.incarnation,
             now,

@@ -25,6 +25,7 @@ fn asking(run: u64) -> (Quorum, u64) {
         lease: LEASE,
         attempt: LEASE * 2,
         resend: LEASE / 10,
+        notice_period: Duration::ZERO,
     };
     let mut quorum = Quorum::new(config, Incarnation(run), at(0));
     let mut out = Out::new();

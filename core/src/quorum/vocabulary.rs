@@ -22,6 +22,8 @@ pub struct QuorumSettings {
     pub attempt: Duration,
     /// The interval at which unanswered requests are sent again.
     pub resend: Duration,
+    /// Without a witness: how long a silent peer gets to find out that this node is only unheard.
+    pub notice_period: Duration,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use havre_core::{
     event::{Actor, Event},
+    generation::{Generation, Origin},
     ids::{Epoch, NodeId},
     status::{Phase, State, StateReason},
 };
@@ -287,4 +288,14 @@ fn a_change_of_settings_is_called_so_with_or_without_a_restart() {
         "Change of settings on a, b. The application kept running.",
         "Change of settings on b, a, requested by anna. Users waited 3 s.",
     ]);
+}
+
+#[test]
+fn writes_are_paused_until_the_new_generation_unless_the_primary_was_idle() {
+    let begun = Generation { number: 2, creator: NodeId(0), nonce: 1, origin: Origin::Standalone };
+    for (second, paused_ms) in [(58, 8_000), (600, 3_000)] {
+        let logs = Logs::pair().misses(53, A).state(53, A, ALONE);
+        let logs = logs.log(second, A, EventKind::GenerationBegun(begun));
+        assert_eq!(cut(&logs.0, &timeline::marks(&logs.0))[0].writes_paused_ms, paused_ms);
+    }
 }

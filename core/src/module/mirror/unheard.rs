@@ -11,7 +11,7 @@
 
 use std::time::Duration;
 
-use super::{Mirror, MirrorAction, MirrorMode, MirrorRecordPurpose};
+use super::{Mirror, MirrorAction, MirrorMode, MirrorRecordPurpose, MirrorSettings};
 use crate::{
     effect::{AddressRequest, Effect, Outcome},
     event::EventKind,
@@ -27,6 +27,25 @@ use crate::{
 const ANSWER_LIMIT: Duration = Duration::from_secs(4);
 const PROBE_PERIOD: Duration = Duration::from_millis(100);
 const STATUS_PERIOD: Duration = Duration::from_secs(1);
+/// The time that is allowed for the last probe, and for recording its result.
+const RECORD_MARGIN: Duration = Duration::from_millis(500);
+
+impl MirrorSettings {
+    /// Returns how long a primary holds its barriers after its secondary has timed out. If it died
+    /// before the secondary's probes ended, the secondary would take over without those writes.
+    pub fn notice_period(&self) -> Duration {
+        // Existing files that ask for short pauses keep them.
+        let may_pause = self.retries || self.timeout > ANSWER_LIMIT;
+        match self.has_probed_address() && may_pause {
+            true => self.pulse + ANSWER_LIMIT + RECORD_MARGIN,
+            false => Duration::ZERO,
+        }
+    }
+
+    fn has_probed_address(&self) -> bool {
+        self.procedure_options.replicated && !self.addresses.is_empty()
+    }
+}
 
 /// The probes for the virtual IP that precede a request to the quorum.
 #[derive(Debug, Clone, Copy, serde::Serialize, serde::Deserialize)]
@@ -43,8 +62,7 @@ impl Mirror {
     /// Returns the probes that a promotion must await, if any.
     pub(super) fn plan_address_probes(&self, now: Instant) -> Option<AddressProbes> {
         let has_history = self.runner.record_writer.durable().lineage.current.is_some();
-        let are_needed = self.settings.procedure_options.replicated
-            && !self.settings.addresses.is_empty()
+        let are_needed = self.settings.has_probed_address()
             && (self.may_be_left_behind() || has_history && self.search.requested.is_prim());
         let new = AddressProbes { since: now, at: now, running: None, are_conclusive: false };
         are_needed.then_some(new).or(self.search.address_probes)
