@@ -27,7 +27,7 @@ const SEEDS: u64 = 600;
 pub(crate) const KNOWN: [(Mutant, u64); 28] = [
     (Mutant::LeaseOutlivesPromise, 1_003),
     (Mutant::NoBootHold, 1_173),
-    (Mutant::WitnessGrantsBeforeDurable, 1_144),
+    (Mutant::WitnessGrantsBeforeDurable, 1_215),
     (Mutant::WitnessForgetsLeases, 1_040),
     (Mutant::StandaloneBeforeCommit, 1_035),
     (Mutant::OutdatedMayPromote, 1_518),

@@ -128,6 +128,9 @@ fn no_last_resort_is_offered_while_the_virtual_ip_of_a_silent_node_answers() {
     pair.play("weather = 'a | b', loss = 1.0\nexpect = 'b waits not-up-to-date', within = '15s'");
     pair.run_ms(3_000);
     assert_eq!(assert_verdict!(verdict(&pair, &[B]), Unknown, Cause::NotHeard { .. }).choice, None);
+    pair.play("order = 'b', do = 'stopstart'");
+    pair.run_ms(3_000);
+    assert_eq!(verdict(&pair, &[B]).choice, None);
     pair.play("power_cut = 'a'\nhold = 'b waits not-up-to-date', for = '2s'");
     assert_eq!(verdict(&pair, &[B]).choice, Some(DataChoice::LostServer));
 }

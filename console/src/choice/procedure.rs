@@ -8,7 +8,7 @@ use havre_core::{
     config::edit,
     effect::ModuleCommand,
     generation::CopyState,
-    status::{ModuleStatus, Phase, State, WaitReason},
+    status::{MirrorSafeguards, ModuleStatus, Phase, State, WaitReason},
 };
 use havre_runtime::{
     api::{
@@ -160,8 +160,8 @@ fn sees_primary(status: &ModuleStatus) -> bool {
     status.peers.iter().filter_map(|peer| peer.state).any(|(state, _)| is_primary(state))
 }
 
-fn address_answers(status: &ModuleStatus) -> bool {
-    status.safeguards.as_ref().is_some_and(|it| it.address_answers)
+fn has_given_way(status: &ModuleStatus) -> bool {
+    status.safeguards.as_ref().is_some_and(MirrorSafeguards::has_given_way)
 }
 
 struct Steps<'a> {
@@ -214,8 +214,8 @@ impl<'a> Steps<'a> {
                 .await?;
         }
         let serves = |own: &ModuleStatus| is_primary(own.state) && own.phase == Phase::Ready;
-        match self.until(keep, |own| serves(own) || address_answers(own)).await {
-            Ok(()) if address_answers(&self.status(keep).await?) => return self.withdraw().await,
+        match self.until(keep, |own| serves(own) || has_given_way(own)).await {
+            Ok(()) if has_given_way(&self.status(keep).await?) => return self.withdraw().await,
             // The node has not obtained a lease from the witness. Start the secondary, whose vote
             // provides the quorum instead.
             Err(ChoiceFailure::Stuck { state: State::Wait, .. }) if restores => {

@@ -75,9 +75,12 @@ pub struct MirrorSafeguards {
     /// Says why a witness that responds cannot be used.
     #[serde(default)]
     pub witness_problem: Option<String>,
-    /// Whether another host keeps answering for the virtual IP, although the peer is silent.
+    /// Whether another host answers for the virtual IP, although the peer is silent.
     #[serde(default)]
     pub address_answers: bool,
+    /// Whether this node has accepted `prim`, and has neither completed nor cancelled it.
+    #[serde(default)]
+    pub is_prim_pending: bool,
     /// Whether the application has only just been started again after a start in vain.
     #[serde(default)]
     pub is_on_probation: bool,
@@ -107,4 +110,9 @@ pub struct MirrorSafeguards {
 impl MirrorSafeguards {
     /// A peer is shown as overdue only if no heartbeat has arrived for at least this long.
     pub const OVERDUE_MIN: Duration = Duration::from_secs(3);
+
+    /// After an accepted `prim`, returns whether it was cancelled because the peer still serves.
+    pub const fn has_given_way(&self) -> bool {
+        self.address_answers && !self.is_prim_pending
+    }
 }

@@ -291,7 +291,10 @@ fn not_running(pair: [&Member<'_>; 2]) -> Verdict {
     let choice = choice::needed(pair);
     let has_silent = pair.iter().any(|member| member.shown.is_none());
     for [left, lost] in [pair, [pair[1], pair[0]]] {
-        if lost.shown.is_none() && left.safeguards().is_some_and(|it| it.address_answers) {
+        // The witness's reply says more, and a failover may meet the address of a dead daemon.
+        let is_explained = matches!(left.wait(), Some(WaitReason::LeaseHeld(_))) || is_asking(left);
+        let answers = left.safeguards().is_some_and(|it| it.address_answers);
+        if lost.shown.is_none() && answers && !is_explained {
             return Verdict::new(
                 Protection::Unknown,
                 VerdictCause::NotHeard { node: lost.name() },

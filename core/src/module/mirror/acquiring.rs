@@ -69,7 +69,7 @@ impl Mirror {
             StateReason::AsksForQuorum,
             out,
         );
-        self.search.address_probes = self.plan_address_probes(now);
+        self.plan_address_probes(now);
         self.after_proof(AwaitedProof::Promotion { generation, forced });
     }
 

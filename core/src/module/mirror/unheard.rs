@@ -7,6 +7,8 @@
 //! Under any policy, the same answers cancel a `prim`. The forced node could not start the
 //! application, but its old copy would replace the served one when the heartbeats return.
 //!
+//! A waiting node keeps probing, so that its verdict offers no last resort beside such a primary.
+//!
 //! Source: docs/adr/0003-consent-makes-outdated.md
 
 use std::time::Duration;
@@ -47,33 +49,52 @@ impl MirrorSettings {
     }
 }
 
-/// The probes for the virtual IP that precede a request to the quorum.
+/// The probes for the virtual IP of a silent peer.
 #[derive(Debug, Clone, Copy, serde::Serialize, serde::Deserialize)]
 pub(super) struct AddressProbes {
-    since: Instant,
     /// When the running probe was sent, or when the next one is due.
     at: Instant,
     running: Option<OpId>,
-    /// Whether the address has kept answering. Further probes only keep the status current.
-    are_conclusive: bool,
+    answers: AddressAnswers,
+    /// Whether a promotion waits for the result. Otherwise the probes keep the status current.
+    are_awaited: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+enum AddressAnswers {
+    None,
+    Since(Instant),
+    /// The address has answered for [`ANSWER_LIMIT`].
+    Lasting,
+}
+
+impl AddressProbes {
+    const fn new(at: Instant) -> Self {
+        Self { at, running: None, answers: AddressAnswers::None, are_awaited: false }
+    }
 }
 
 impl Mirror {
-    /// Returns the probes that a promotion must await, if any.
-    pub(super) fn plan_address_probes(&self, now: Instant) -> Option<AddressProbes> {
+    /// Begins the probes that a promotion must await, if any.
+    pub(super) fn plan_address_probes(&mut self, now: Instant) {
+        if self.may_probe() && (self.may_be_left_behind() || self.search.requested.is_prim()) {
+            let probes = AddressProbes { are_awaited: true, ..AddressProbes::new(now) };
+            self.search.address_probes = Some(probes);
+        }
+    }
+
+    /// A peer that is heard is asked for its consent instead.
+    fn may_probe(&self) -> bool {
         let has_history = self.runner.record_writer.durable().lineage.current.is_some();
-        let are_needed = self.settings.has_probed_address()
-            && (self.may_be_left_behind() || has_history && self.search.requested.is_prim());
-        let new = AddressProbes { since: now, at: now, running: None, are_conclusive: false };
-        are_needed.then_some(new).or(self.search.address_probes)
+        has_history && !self.peer.alive && self.settings.has_probed_address()
     }
 
     pub(super) fn awaits_address_probes(&self) -> bool {
-        self.search.address_probes.is_some_and(|it| !it.are_conclusive)
+        self.search.address_probes.is_some_and(|it| it.are_awaited)
     }
 
     pub(super) fn address_answers(&self) -> bool {
-        self.search.address_probes.is_some_and(|it| it.are_conclusive)
+        self.search.address_probes.is_some_and(|it| it.answers != AddressAnswers::None)
     }
 
     /// Returns whether the peer may continue alone without any record that this node could see.
@@ -81,24 +102,30 @@ impl Mirror {
         self.settings.policy != PolicyKind::Lease && self.lineage().peer_in_sync
     }
 
+    /// Returns when the next probe is due, or when the running one counts as unanswered.
     pub(super) fn next_address_probe(&self) -> Option<Instant> {
-        self.search.address_probes.filter(|it| it.running.is_none()).map(|it| it.at)
+        let probes = self.search.address_probes?;
+        Some(if probes.running.is_some() { probes.at + ANSWER_LIMIT } else { probes.at })
     }
 
     /// This function is called after every input and every timeout.
     pub(super) fn probe_address_if_due(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
-        let are_of_use = match self.mode {
-            MirrorMode::Acquiring { .. } => true,
-            MirrorMode::Stopping { .. } | MirrorMode::Waiting(_) => self.address_answers(),
-            _ => false,
+        let probes = self.search.address_probes;
+        let for_status = probes.map(|it| AddressProbes { are_awaited: false, ..it });
+        self.search.address_probes = match self.mode {
+            _ if !self.may_probe() => None,
+            MirrorMode::Acquiring { .. } => probes,
+            MirrorMode::Stopping { .. } => for_status,
+            MirrorMode::Waiting(_) => for_status.or(Some(AddressProbes::new(now))),
+            _ => None,
         };
-        // A peer that is heard again is asked for its consent instead.
-        if self.peer.alive || !are_of_use {
-            self.search.address_probes = None;
-        }
         if self.next_address_probe().is_some_and(|at| now >= at)
             && let Some(probes) = &mut self.search.address_probes
         {
+            if let Some(overdue) = probes.running {
+                self.address_probed(now, overdue, &Outcome::Reached(false), out);
+                return;
+            }
             let (op, module) = (self.runner.ops.take(), self.settings.module);
             let request = AddressRequest::Probe(self.settings.addresses.clone());
             out.push(Effect::Address { op, module, request }.into());
@@ -114,17 +141,21 @@ impl Mirror {
         outcome: &Outcome,
         out: &mut Out<MirrorAction>,
     ) -> bool {
-        let Some(probes) = self.search.address_probes.take_if(|it| it.running == Some(op)) else {
+        let Some(probes) = self.search.address_probes.filter(|it| it.running == Some(op)) else {
             return false;
         };
-        if *outcome == Outcome::Reached(true) {
-            let are_conclusive = probes.at >= probes.since + ANSWER_LIMIT;
-            let at = now + if are_conclusive { STATUS_PERIOD } else { PROBE_PERIOD };
-            self.search.address_probes =
-                Some(AddressProbes { at, running: None, are_conclusive, ..probes });
-            if are_conclusive && !probes.are_conclusive {
-                self.give_way_to_unheard(now, out);
-            }
+        let answers = match probes.answers {
+            _ if *outcome != Outcome::Reached(true) => AddressAnswers::None,
+            AddressAnswers::None => AddressAnswers::Since(probes.at),
+            AddressAnswers::Since(first) if probes.at < first + ANSWER_LIMIT => probes.answers,
+            _ => AddressAnswers::Lasting,
+        };
+        let are_awaited = probes.are_awaited && matches!(answers, AddressAnswers::Since(_));
+        let at = now + if are_awaited { PROBE_PERIOD } else { STATUS_PERIOD };
+        self.search.address_probes =
+            Some(AddressProbes { at, running: None, answers, are_awaited });
+        if probes.are_awaited && answers == AddressAnswers::Lasting {
+            self.give_way_to_unheard(now, out);
         }
         true
     }

@@ -231,6 +231,7 @@ impl Mirror {
             dependencies: Vec::new(),
             witness_problem: None,
             address_answers: self.address_answers(),
+            is_prim_pending: self.search.requested.is_prim(),
             is_on_probation: self.is_on_probation
                 && matches!(self.mode, MirrorMode::Primary { .. }),
             is_not_flushed: self.lineage().copy == CopyState::NotFlushed,
