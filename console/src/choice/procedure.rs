@@ -204,7 +204,11 @@ impl<'a> Steps<'a> {
                 Some(WitnessChange::Restore) => {
                     outcome = self.set_quorum(None, &[keep, other]).await
                 }
-                Some(WitnessChange::Drop) => self.set_quorum(Some("none"), &[keep]).await?,
+                Some(WitnessChange::Drop) => {
+                    if let Err(refusal) = self.set_quorum(Some("none"), &[keep]).await {
+                        return self.give(keep, ModuleCommand::Start).await.and(Err(refusal));
+                    }
+                }
                 None => {}
             }
             // The node refuses `prim` while its peer's heartbeats show a primary. They may still do
@@ -241,8 +245,13 @@ impl<'a> Steps<'a> {
         let ChosenData { keep, other, witness, .. } = self.chosen;
         if *witness == Some(WitnessChange::Drop) {
             self.stop(keep).await?;
-            self.set_quorum(None, &[keep]).await?;
-            self.give(keep, ModuleCommand::Start).await?;
+            let restored = self.set_quorum(None, &[keep]).await;
+            // Without the witness, the node must not choose its own role beside an unheard primary.
+            let command = match restored {
+                Ok(()) => ModuleCommand::Start,
+                Err(_) => ModuleCommand::Second { full_resync: false },
+            };
+            self.give(keep, command).await.and(restored)?;
         }
         Err(ChoiceFailure::OutOfReach(other.clone()))
     }
