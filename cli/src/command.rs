@@ -7,12 +7,12 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
 use clap::Args;
 use havre_console::choice::last_resort::WitnessUse;
 use havre_core::{
     effect::ModuleCommand,
-    status::{Arbiter, ModuleStatus, RefusalCode, State},
+    status::{Arbiter, ModuleStatus, Phase, RefusalCode, State},
 };
 use havre_runtime::{
     api::{
@@ -33,6 +33,8 @@ use super::{
 
 /// The time that this node may need to learn of a command that was given to the other node.
 const EVENT_LIMIT: Duration = Duration::from_secs(2);
+/// How long `prim` waits to learn whether a silent node still serves.
+const PROBES_LIMIT: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Args)]
 pub(super) struct ModuleCommandArgs {
@@ -152,6 +154,29 @@ async fn is_started_with(client: &AdminClient, name: &str, wanted: WitnessUse) -
     tokio::time::timeout(Duration::from_secs(15), wait).await.is_ok()
 }
 
+/// Fails if the node cancels `prim`, because its silent peer still has the virtual IP.
+async fn await_address_probes(client: &AdminClient, name: &str) -> Result<()> {
+    let begun = Instant::now();
+    while begun.elapsed() < PROBES_LIMIT
+        && let Ok(status) = client.module_status(name).await
+        && let (Some(safeguards), [peer]) = (&status.safeguards, &status.peers[..])
+        && !peer.alive
+        && status.lineage.current.is_some()
+    {
+        ensure!(
+            !safeguards.has_given_way(),
+            "prim of {name} is cancelled, because the virtual IP still answers: repair the \
+             heartbeat network, or switch {} off and repeat the command",
+            peer.name
+        );
+        if (status.state, status.phase) != (State::Wait, Phase::Transient) {
+            break;
+        }
+        tokio::time::sleep(POLL).await;
+    }
+    Ok(())
+}
+
 /// Runs `havre second`.
 pub(super) fn second(target: &DaemonTarget, args: &FullArgs) -> Result<ExitCode> {
     run(target, &args.module, ModuleCommand::Second { full_resync: args.fullsync })
@@ -173,6 +198,9 @@ fn run(target: &DaemonTarget, module: &ModuleArg, command: ModuleCommand) -> Res
                 }
                 given => break given?,
             }
+        }
+        if command.is_prim() {
+            await_address_probes(&client, &name).await?;
         }
         under_way(command, &name)?;
         if matches!(command, ModuleCommand::Second { .. }) {

@@ -289,3 +289,15 @@ fn an_initial_outdated_or_inconsistent_copy_can_be_chosen_and_a_resync_shows_pro
         assert_eq!(pair.primary(), Some(0));
     }
 }
+
+#[test]
+fn prim_fails_beside_a_primary_that_is_only_unheard() {
+    need::programs(&["nft"]);
+    let setup = PairSetup { witness: false, ..PairSetup::default() };
+    let site = ConsoleSite::start_with(setup, |_| {});
+    drop_packets(&site.pair, Some("meta l4proto udp"));
+    assert!(comes_true(|| site.pair.status(1).is_some_and(|it| it.state == State::Wait)));
+    stop(&site.pair, 1);
+    let refusal = site.pair.cluster.havre(1, &["prim"]).expect_err("node1 serves").to_string();
+    assert!(refusal.contains("the virtual IP still answers"), "{refusal}");
+}
