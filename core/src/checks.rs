@@ -19,6 +19,7 @@ mod command;
 mod configure;
 pub mod failover;
 mod neighbours;
+mod probation;
 mod repair;
 pub mod restart_limit;
 pub mod settings;
@@ -50,7 +51,10 @@ use self::{
     settings::ChecksSettings,
 };
 
-pub use self::{command::ChecksCommand, neighbours::NeighbourRole, repair::RefusedRepairs};
+pub use self::{
+    command::ChecksCommand, neighbours::NeighbourRole, probation::DRILL_DETECTOR,
+    repair::RefusedRepairs,
+};
 
 /// This bit is set in the [`OpId`] of every operation that the checks start. It is clear for the
 /// operations of the module's other parts.
@@ -114,8 +118,6 @@ pub struct ModuleCall {
     pub services: Option<String>,
     /// The reason to show while the module waits. It is set only if `verb` is `Wait`.
     pub wait: Option<WaitReason>,
-    /// Whether the application has worked at most for a moment since its start scripts ended.
-    pub is_start_in_vain: bool,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -128,13 +130,21 @@ pub enum ChecksOutput {
     Hold(Option<WaitReason>),
     /// An administrator has turned the `failover` switch on or off.
     Failover(bool),
-    /// A drill has seen the application fail on this node.
-    DrillFailed,
 }
 
-/// The detector in whose name a drill reports that the application does not last on a node. An
-/// earlier release counts the report as one ordinary failure.
-pub const DRILL_DETECTOR: &str = "havre-drill";
+/// A reply that waits until the record is durable.
+#[derive(Debug, Clone, Copy, serde::Serialize, serde::Deserialize)]
+struct PendingReply {
+    request: RequestId,
+    until: Instant,
+    change: SavedChange,
+}
+
+#[derive(Debug, Clone, Copy, serde::Serialize, serde::Deserialize)]
+enum SavedChange {
+    Stop,
+    Probation,
+}
 
 #[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
 pub struct Checks {
@@ -160,8 +170,8 @@ pub struct Checks {
     writes: VecDeque<(OpId, Option<ModuleCall>)>,
     /// Set if the last write of `record` has failed. The value is the time of the next attempt.
     rewrite_at: Option<Instant>,
-    /// The requests whose replies wait for `writes`, each with the end of its wait.
-    fulfilled: Vec<(RequestId, Instant)>,
+    /// The requests whose replies wait for `writes`, oldest first.
+    fulfilled: Vec<PendingReply>,
     /// The running repair programs, each with the index of the checker that started it.
     handlers: BTreeMap<OpId, usize>,
     /// The recent repairs by repair programs, keyed by checker index.
@@ -177,6 +187,8 @@ pub struct Checks {
     /// because restarting the application would not help. Without the pause, a few snapshots that
     /// stall the disk would be enough to exceed the restart limit (`maxloop`).
     disk_stalls: bool,
+    /// Since when the checkers have found the application working without a break.
+    works_since: Option<Instant>,
 }
 
 /// Says who set a resource (a checker, a rule or a user) and why.
@@ -226,6 +238,7 @@ impl Checks {
             peer_heard: false,
             refused: RefusedRepairs::default(),
             disk_stalls: false,
+            works_since: None,
         };
         checks.show_switches(now);
         checks
@@ -278,6 +291,7 @@ impl Checks {
             switches: self.record.switches,
             never_enabled: self.never_enabled(),
             late: late.map(|it| it.settings().resource.to_string()).collect(),
+            is_unproven: self.is_unproven(now),
         }
     }
 
@@ -342,17 +356,27 @@ impl Checks {
     /// Accepts the fulfilled requests if the record is durable, and refuses those that are overdue.
     fn reply_to_fulfilled(&mut self, now: Instant, out: &mut Out<ChecksOutput>) {
         let is_saved = self.is_durable() && self.rewrite_at.is_none();
-        for (request, _) in self.fulfilled.extract_if(.., |(_, until)| is_saved || now >= *until) {
-            let answer = if is_saved {
-                Answer::Accepted
-            } else {
-                let text = "the module stays stopped, but a reboot would start it, because the \
-                            state directory cannot be written; repair its disk, and Havre saves \
-                            the stop by itself";
-                Answer::refused(RefusalCode::Other, text.to_owned())
+        for reply in self.fulfilled.extract_if(.., |it| is_saved || now >= it.until) {
+            let answer = match reply.change {
+                SavedChange::Stop if is_saved => Answer::Accepted,
+                SavedChange::Probation if is_saved => Answer::Loop(self.restart_limit.status(now)),
+                SavedChange::Stop => {
+                    let text = "the module stays stopped, but a reboot would start it, because the \
+                                state directory cannot be written; repair its disk, and Havre \
+                                saves the stop by itself";
+                    Answer::refused(RefusalCode::Other, text.to_owned())
+                }
+                SavedChange::Probation => {
+                    let text = "the state directory cannot be written; repair its disk";
+                    Answer::refused(RefusalCode::Other, text.to_owned())
+                }
             };
-            out.push(ChecksOutput::Effect(Effect::Answer { request, answer }));
+            out.push(ChecksOutput::Effect(Effect::Answer { request: reply.request, answer }));
         }
+    }
+
+    fn reply_when_saved(&mut self, now: Instant, request: RequestId, change: SavedChange) {
+        self.fulfilled.push(PendingReply { request, until: now + REPLY_LIMIT, change });
     }
 
     fn apply_checker_output(
@@ -508,11 +532,14 @@ impl Machine for Checks {
             }
             ChecksInput::StartFailed(script) => self.start_failed(now, script, out),
             ChecksInput::Asked(request, command) => self.asked(now, request, command, out),
-            ChecksInput::Fulfilled(request) => self.fulfilled.push((request, now + REPLY_LIMIT)),
+            ChecksInput::Fulfilled(request) => {
+                self.reply_when_saved(now, request, SavedChange::Stop)
+            }
         }
         self.reply_to_fulfilled(now, out);
         self.send_due_probes(now, out);
         self.evaluate(now, out);
+        self.watch_start(now, out);
     }
 
     fn handle_timeout(&mut self, now: Instant, out: &mut Out<ChecksOutput>) {
@@ -527,22 +554,18 @@ impl Machine for Checks {
         }
         if self.restart_limit.retry(now) {
             let by = Actor::Retry;
-            let call = ModuleCall {
-                verb: ModuleAction::Start,
-                by,
-                services: None,
-                wait: None,
-                is_start_in_vain: false,
-            };
+            let call = ModuleCall { verb: ModuleAction::Start, by, services: None, wait: None };
             self.persist(now, Some(call), out);
         }
         self.reply_to_fulfilled(now, out);
         self.send_due_probes(now, out);
         self.evaluate(now, out);
+        self.watch_start(now, out);
     }
 
     fn deadline(&self) -> Option<Instant> {
-        let record = earliest(self.rewrite_at, self.fulfilled.first().map(|(_, until)| *until));
+        let record = earliest(self.rewrite_at, self.fulfilled.first().map(|it| it.until));
+        let record = earliest(record, self.probation_ends());
         let checkers = earliest(earliest_of(&self.checkers), record);
         earliest(earliest(checkers, self.failover.deadline()), self.restart_limit.deadline())
     }

@@ -27,6 +27,9 @@ pub struct ChecksRecord {
     /// disable`. These settings last until the module stops.
     #[serde(default)]
     pub classes: BTreeMap<String, bool>,
+    /// Set after a start that did not last: how long the application must now work on this node.
+    #[serde(default)]
+    pub probation: Option<Duration>,
 }
 
 /// A switch with which an administrator turns an automatic function on or off for maintenance.
@@ -123,6 +126,9 @@ pub struct ChecksStatus {
     /// The resources of a started application that are missing, but still have time to appear.
     #[serde(default)]
     pub late: Vec<String>,
+    /// Whether the running application has yet to work for as long as a drill demands.
+    #[serde(default)]
+    pub is_unproven: bool,
 }
 
 /// A checker that does not run until its class is enabled with `errd enable`.

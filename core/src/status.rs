@@ -346,6 +346,10 @@ pub struct ModuleStatus {
 }
 
 impl ModuleStatus {
+    pub fn is_on_probation(&self) -> bool {
+        self.safeguards.as_ref().is_some_and(|it| it.is_on_probation)
+    }
+
     /// Returns when the module continues, if the rule that it waits for has stopped firing.
     pub fn wakes_at(&self) -> Option<Instant> {
         let Some(WaitReason::Rule { .. }) = self.wait else { return None };

@@ -396,15 +396,21 @@ fn a_mirror_is_no_better_protected_than_the_mirrors_that_it_needs() {
     assert_eq!(found([1, 0, 0], Some(Impediment::CannotGoOnAlone)), Protection::Protected);
 }
 
+/// Returns a pair with a process checker, whose interval makes a drill watch for 12 s.
+fn watched_pair() -> TestCluster {
+    let watched = "format = 1\nname = 'watched'\ntimeline = [{ at = '10s', end = true }]\n\
+        [[check]]\nkind = 'process'\nident = 'app'\nwhen = 'prim'\naction = 'restart'\n\
+        interval = '10s'";
+    let checks = Scenario::parse("watched", watched).expect("it is valid").plan.setup.checks;
+    let mut pair = TestCluster::judged(ClusterSetup { checks, ..mirror(Policy::Lease) }, &[]);
+    pair.become_pair();
+    pair
+}
+
 #[test]
 fn an_early_death_is_remembered_until_a_start_on_that_node_has_lasted() {
-    let watched = "format = 1\nname = 'watched'\ntimeline = [{ at = '10s', end = true }]\n\
-        [[check]]\nkind = 'process'\nident = 'app'\nwhen = 'prim'\naction = 'restart'";
-    let checks = Scenario::parse("watched", watched).expect("it is valid").plan.setup.checks;
     for (lasts_ms, expected) in [(800, Protection::Unprotected), (5_000, Protection::Protected)] {
-        let setup = ClusterSetup { checks: checks.clone(), ..mirror(Policy::Lease) };
-        let mut pair = TestCluster::judged(setup, &[]);
-        pair.become_pair();
+        let mut pair = watched_pair();
         pair.play("order = 'a', do = 'swap'\nexpect = 'b PRIM Ready', within = '5s'");
         pair.run_ms(300);
         pair.play("check = 'b', of = 'proc.app', do = 'fails'");
@@ -417,14 +423,18 @@ fn an_early_death_is_remembered_until_a_start_on_that_node_has_lasted() {
 }
 
 #[test]
-fn the_report_of_a_drill_is_remembered_until_the_application_starts_on_that_node() {
-    let mut pair = TestCluster::judged(mirror(Policy::Lease), &[]);
-    pair.become_pair();
+fn a_failed_drill_outlives_a_reboot_and_a_start_that_is_shorter_than_a_drill() {
+    let mut pair = watched_pair();
     let verb = RestartLimitCommand::Increment { by: DRILL_DETECTOR.into() };
     pair.ask(B, Command::Loop { module: MODULE, verb });
-    pair.run_ms(3_000);
+    pair.run_ms(500);
+    pair.play("power_cut = 'b', back_after = '3s'");
+    pair.run_ms(15_000);
     assert_verdict!(verdict(&pair, &[A, B]), Unprotected, Cause::StartFailed { .. });
     pair.play("order = 'a', do = 'swap'\nexpect = 'b PRIM Ready', within = '5s'");
-    pair.run_ms(3_000);
+    pair.run_ms(8_000);
+    let found = verdict(&pair, &[A, B]);
+    assert_verdict!(found, Unprotected, Cause::StartFailed { did_not_last: true, .. });
+    pair.run_ms(6_000);
     assert_verdict!(verdict(&pair, &[A, B]), Protected, Cause::PairReady { .. });
 }

@@ -38,8 +38,7 @@ fn module() -> ModuleStatus {
             ..LoopStatus::default()
         },
         switches: SwitchPositions { errd: false, ..SwitchPositions::default() },
-        never_enabled: Vec::new(),
-        late: Vec::new(),
+        ..ChecksStatus::default()
     };
     module
 }

@@ -325,6 +325,16 @@ fn lacks_standby(cause: &VerdictCause) -> bool {
     )
 }
 
+fn after_failed_start(l: Language, verdict: &Verdict, node: &str) -> String {
+    if verdict.allows_drill() {
+        impediment_words::try_again(l, node)
+    } else if verdict.serving.iter().any(|it| it == node) {
+        cause_words::watches_start(l, node)
+    } else {
+        cause_words::read_log(l, node)
+    }
+}
+
 /// Returns the cause and the remedy of a verdict.
 fn finding(l: Language, cluster_status: &ClusterStatus, verdict: &Verdict) -> (String, String) {
     use VerdictCause as Cause;
@@ -352,11 +362,11 @@ fn finding(l: Language, cluster_status: &ClusterStatus, verdict: &Verdict) -> (S
         }
         Cause::Waits { node, reason } => wait(l, cluster_status, node, reason),
         Cause::Changing { node } => wait(l, cluster_status, node, &WaitReason::Transition),
-        Cause::StartFailed { node, script } if verdict.allows_drill() => {
-            (w::start_failed(l, script, node), impediment_words::try_again(l, node))
+        Cause::StartFailed { node, did_not_last: true, .. } => {
+            (w::did_not_last(l, node), after_failed_start(l, verdict, node))
         }
-        Cause::StartFailed { node, script } => {
-            (w::start_failed(l, script, node), w::read_log(l, node))
+        Cause::StartFailed { node, script, .. } => {
+            (w::start_failed(l, script, node), after_failed_start(l, verdict, node))
         }
         Cause::CheckFails { node, resources } => {
             (w::check_fails(l, node, resources.join(", ")), w::havre_repairs(l))

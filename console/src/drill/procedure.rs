@@ -8,6 +8,7 @@ use std::{
 
 use anyhow::{Context, Result, bail, ensure};
 use havre_core::{
+    checks::settings::PROOF_TIME_MAX,
     config::module::DefaultPrimary,
     effect::ModuleCommand,
     status::{Arbiter, ModuleStatus, Phase, ReasonCode, State},
@@ -68,8 +69,6 @@ pub(super) struct RunningDrill<'a> {
     outage: Option<Duration>,
     /// The nodes on which the application has failed during this drill.
     failed_on: Vec<String>,
-    /// The node whose checkers have found the application dead.
-    died_on: Option<String>,
 }
 
 fn is_primary(status: &ModuleStatus) -> bool {
@@ -99,18 +98,8 @@ impl<'a> RunningDrill<'a> {
     ) -> Result<Self> {
         let module = console.cluster_status().module(name).and_then(|it| it.installed.clone());
         let module = module.context("the module is not configured on this node")?;
-        let (interrupted_at, outage, failed_on, died_on) = Default::default();
-        Ok(Self {
-            console,
-            caller,
-            name,
-            module,
-            record,
-            interrupted_at,
-            outage,
-            failed_on,
-            died_on,
-        })
+        let (interrupted_at, outage, failed_on) = Default::default();
+        Ok(Self { console, caller, name, module, record, interrupted_at, outage, failed_on })
     }
 
     /// Performs the pending steps, and stores the record after each.
@@ -215,7 +204,9 @@ impl<'a> RunningDrill<'a> {
             if is_whole && module.verdict.allows_drill() {
                 return Ok(StepEnd::Passed);
             }
-            if pair.iter().any(|it| it.phase == Phase::Transient) {
+            let is_watched = |it: &ModuleStatus| it.is_on_probation() && it.checks.is_unproven;
+            let is_early = begun.elapsed() < PROOF_TIME_MAX;
+            if pair.iter().any(|it| it.phase == Phase::Transient || is_early && is_watched(it)) {
                 busy_at = Instant::now();
             }
             let rest = self.module.config.heart.timing.timeout * 2 + REACTION * 2;
@@ -485,7 +476,6 @@ impl<'a> RunningDrill<'a> {
             if is_in_service {
                 self.end_interruption();
                 if command.is_none() {
-                    self.report_death().await?;
                     return self.await_protection().await;
                 }
             }

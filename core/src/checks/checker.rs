@@ -17,6 +17,7 @@
 
 use std::time::Duration;
 
+use super::probation::FIRST_MOMENTS;
 use crate::{
     config::module::{CheckerClass, ProcessAction},
     effect::Effect,
@@ -29,8 +30,6 @@ use crate::{
 
 /// The interval between probes while the checker waits for a newly started process to appear.
 const APPEARING_PERIOD: Duration = Duration::from_millis(500);
-/// If the application dies within this time, its start counts as failed.
-const PROBATION: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct CheckerSettings {
@@ -61,6 +60,15 @@ pub struct CheckerSettings {
     /// The `shared` attribute. If it is set, a failure puts the module in WAIT only if the same
     /// resource is up on the peer.
     pub shared: bool,
+}
+
+impl CheckerSettings {
+    /// Returns whether the checker watches the application on the primary.
+    pub const fn watches_application(&self) -> bool {
+        use Probe::{Processes, Program, Service, Tcp};
+        matches!(self.class, CheckerClass::Prim | CheckerClass::Both)
+            && matches!(self.probe, Processes { .. } | Service { .. } | Tcp { .. } | Program { .. })
+    }
 }
 
 /// An action that a checker triggers directly, without a failover rule.
@@ -140,12 +148,16 @@ impl Checker {
     pub(super) fn has_started_in_vain(&self, now: Instant) -> bool {
         self.settings.class == CheckerClass::Prim
             && self.state == ResourceState::Down
-            && self.running.as_ref().is_some_and(|it| !it.seen_up || self.is_on_probation(now))
+            && self
+                .running
+                .as_ref()
+                .is_some_and(|it| !it.seen_up || now < it.started_at + FIRST_MOMENTS)
     }
 
-    /// Returns whether it is too early to count the application's start as successful.
-    pub(super) fn is_on_probation(&self, now: Instant) -> bool {
-        self.running.as_ref().is_some_and(|it| it.is_late || now < it.started_at + PROBATION)
+    /// Returns whether a probe with a time limit is running.
+    pub(super) fn awaits_finding(&self) -> bool {
+        self.settings.limit.is_some()
+            && self.running.as_ref().is_some_and(|it| it.pending_probe.is_some())
     }
 
     /// Returns whether a part of the application is missing, but still has time to appear.

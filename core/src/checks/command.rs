@@ -2,7 +2,7 @@
 //! or the peer node, and commands from administrators or scripts.
 
 use super::{
-    Checks, ChecksOutput,
+    Checks, ChecksOutput, SavedChange,
     repair::{Detection, FailureOrigin},
     restart_limit::{ModuleEnd, RetryStage},
 };
@@ -217,9 +217,12 @@ impl Checks {
             ChecksCommand::Loop(verb) => {
                 match verb {
                     RestartLimitCommand::Increment { by } if by == super::DRILL_DETECTOR => {
-                        let text = "a drill has seen the application fail on this node".to_owned();
+                        let text =
+                            "the application did not keep running after its start".to_owned();
                         self.notify(EventKind::Detected(text), out);
-                        out.push(ChecksOutput::DrillFailed);
+                        self.begin_probation(self.settings.proof_time().unwrap_or_default());
+                        self.persist(now, None, out);
+                        return self.reply_when_saved(now, request, SavedChange::Probation);
                     }
                     RestartLimitCommand::Increment { by } => {
                         self.restart_limit.increment(now);

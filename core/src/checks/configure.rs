@@ -35,6 +35,8 @@ impl Checks {
         fresh.ops = self.ops;
         fresh.inherited = self.inherited;
         fresh.writes = std::mem::take(&mut self.writes);
+        fresh.fulfilled = std::mem::take(&mut self.fulfilled);
+        fresh.rewrite_at = self.rewrite_at;
         fresh.peer_heard = self.peer_heard;
         *self = fresh;
     }

@@ -230,6 +230,10 @@ impl FailoverMachine {
             (None, _) => None,
         }
     }
+
+    pub const fn is_about_to_act(&self) -> bool {
+        self.candidate.is_some()
+    }
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use super::{
     Checks, ChecksOutput, ModuleCall, checker::DirectAction, failover::ModuleActivity,
-    restart_limit::RestartLimitOutcome,
+    probation::FIRST_MOMENTS, restart_limit::RestartLimitOutcome,
 };
 use crate::{
     config::module::ProcessAction,
@@ -83,11 +83,6 @@ impl Checks {
         self.writes.iter().any(|(_, call)| call.is_some())
     }
 
-    /// Returns whether the application has appeared, and has outlived its first moments.
-    pub fn has_start_lasted(&self, now: Instant) -> bool {
-        self.classes.prim && !self.checkers.iter().any(|it| it.is_on_probation(now))
-    }
-
     /// Counts a detected failure and then asks the module for the repair action. If the count
     /// exceeds `maxloop`, asks for a stop instead.
     ///
@@ -114,24 +109,25 @@ impl Checks {
         });
         let is_start_in_vain = found.origin == FailureOrigin::Application
             && self.checkers.iter().any(|it| it.has_started_in_vain(now));
+        if is_start_in_vain {
+            self.begin_probation(FIRST_MOMENTS);
+        }
         let call = match verdict {
             RestartLimitOutcome::Go => ModuleCall {
                 verb: verb_of(found.action),
                 by: Actor::Detected(cause),
                 services: found.services,
                 wait,
-                is_start_in_vain,
             },
             RestartLimitOutcome::Exhausted => ModuleCall {
                 verb: ModuleAction::Stop,
                 by: Actor::MaxLoop(cause),
                 services: None,
                 wait: None,
-                is_start_in_vain,
             },
         };
         let retries = call.verb == ModuleAction::Stop && self.restart_limit.give_up(now);
-        if counts || retries {
+        if counts || retries || is_start_in_vain {
             self.persist(now, Some(call), out);
         } else {
             self.make(call, out);

@@ -31,6 +31,11 @@ use crate::{
 pub const EXPORTED_MAX: usize = 64;
 /// The timeout of one search for processes, and of one query for the state of a service.
 const PROC_LIMIT: Duration = Duration::from_secs(10);
+/// The range of [`ChecksSettings::proof_time`].
+const PROOF_TIME_MIN: Duration = Duration::from_secs(5);
+pub const PROOF_TIME_MAX: Duration = Duration::from_mins(2);
+/// The time that is allowed for one check of an application that has died.
+const CHECK_DURATION: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
 pub struct ChecksSettings {
@@ -103,6 +108,14 @@ impl ChecksSettings {
             on_start_failure: repair_settings.on_start_failure,
             boot_by_switch: repair_settings.boot_by_switch,
         }
+    }
+
+    /// Returns how long the application must work to prove a node, if any checker watches it. Each
+    /// checker looks twice, because an application may pass the first check and die a moment later.
+    pub fn proof_time(&self) -> Option<Duration> {
+        let checkers = self.checkers.iter().filter(|it| it.watches_application());
+        let round = checkers.map(|it| it.interval).max()? + CHECK_DURATION;
+        Some(round.clamp(PROOF_TIME_MIN, PROOF_TIME_MAX))
     }
 
     /// Returns whether there is a wait rule. If so, a newly started module must wait for the first

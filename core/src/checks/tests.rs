@@ -628,9 +628,8 @@ fn a_start_is_in_vain_if_the_process_never_appears_or_dies_at_once() {
         let mut checks = fresh(ProcessAction::StopStart);
         feed(&mut checks, 0, primary());
         feed(&mut checks, 1, process_count(first_count));
-        let (op, _) = write_of(&feed(&mut checks, death, process_count(0))).expect("a write");
-        let done = feed(&mut checks, 32, ChecksInput::Completed(op, Outcome::Done));
-        assert_eq!(calls(&done)[0].is_start_in_vain, is_in_vain);
+        feed(&mut checks, death, process_count(0));
+        assert_eq!(checks.is_on_probation(), is_in_vain);
     }
 }
 
@@ -642,4 +641,15 @@ fn a_process_is_reported_as_late_until_it_appears() {
     assert_eq!(checks.status(at(1)).late, ["proc.app"]);
     feed(&mut checks, 5, process_count(1));
     assert!(checks.status(at(5)).late.is_empty());
+}
+
+#[test]
+fn the_report_of_a_drill_is_acknowledged_only_when_it_is_durable() {
+    let is_reply = |it: &ChecksOutput| matches!(it, ChecksOutput::Effect(Effect::Answer { .. }));
+    let mut checks = fresh(ProcessAction::Restart);
+    let report = ChecksCommand::Loop(RestartLimitCommand::Increment { by: DRILL_DETECTOR.into() });
+    let asked = feed(&mut checks, 0, ChecksInput::Asked(RequestId(1), report));
+    assert!(!asked.iter().any(is_reply));
+    let (op, _) = write_of(&asked).expect("a write");
+    assert!(feed(&mut checks, 1, ChecksInput::Completed(op, Outcome::Done)).iter().any(is_reply));
 }

@@ -357,7 +357,7 @@ impl Mirror {
             is_shut_down: false,
             takeover_failure: beginning.saved.record.takeover_failure.clone(),
             after_failure: FailureSequel::Nothing,
-            is_on_probation: false,
+            is_on_probation: beginning.saved.checks.probation.is_some(),
             edition: EditionWatch::default(),
             restraint: MirrorRestraint::default(),
             retirement: WitnessRetirement::None,

@@ -64,10 +64,8 @@ pub enum ChecksRequest {
     Failover(bool),
     /// Set whether a started module stays in WAIT until the checks release it.
     Holds(bool),
-    /// The application has outlived its start, which makes up for an earlier start in vain.
-    StartLasted,
-    /// Count the last start on this node as failed.
-    DrillFailed,
+    /// Set whether the last start on this node has failed to last.
+    Probation(bool),
 }
 
 /// A module whose application is checked.
@@ -99,7 +97,8 @@ pub struct ModuleChecks {
     /// The last [`ChecksRequest::Depends`].
     dependency: Option<WaitReason>,
     starts: u64,
-    has_start_lasted: bool,
+    /// The last [`ChecksRequest::Probation`].
+    is_on_probation: bool,
 }
 
 impl ModuleChecks {
@@ -117,12 +116,12 @@ impl ModuleChecks {
         let links = links.iter().take(LINKS_MAX);
         let links = links.map(|link| ResourceName::new("heartbeat", link)).collect();
         Self {
+            is_on_probation: checks.is_on_probation(),
             checks,
             links,
             reported: ModuleFacts::default(),
             dependency: None,
             starts: 0,
-            has_start_lasted: false,
         }
     }
 
@@ -329,10 +328,6 @@ impl ModuleChecks {
                 self.feed_checks(now, input, kind, out);
             }
         }
-        let has_lasted = self.checks.has_start_lasted(now);
-        if !std::mem::replace(&mut self.has_start_lasted, has_lasted) && has_lasted {
-            kind.on_checks_request(now, ChecksRequest::StartLasted, out);
-        }
     }
 
     fn changes(&mut self, before: ModuleFacts, after: ModuleFacts) -> Vec<checks::ChecksInput> {
@@ -398,19 +393,18 @@ impl ModuleChecks {
             self.dependency.clone_from(&dependency);
             kind.on_checks_request(now, ChecksRequest::Depends(dependency), out);
         }
+        if self.checks.is_on_probation() != self.is_on_probation {
+            self.is_on_probation ^= true;
+            kind.on_checks_request(now, ChecksRequest::Probation(self.is_on_probation), out);
+        }
         for action in actions.drain() {
             match action {
                 checks::ChecksOutput::Effect(effect) => out.push(effect),
                 checks::ChecksOutput::Call(call) => {
-                    // The probation must end even if the module does not restart the application.
-                    self.has_start_lasted = false;
                     kind.on_checks_request(now, ChecksRequest::Called(call), out)
                 }
                 checks::ChecksOutput::Hold(reason) => {
                     kind.on_checks_request(now, ChecksRequest::Held(reason), out)
-                }
-                checks::ChecksOutput::DrillFailed => {
-                    kind.on_checks_request(now, ChecksRequest::DrillFailed, out)
                 }
                 checks::ChecksOutput::Failover(on) => {
                     kind.on_checks_request(now, ChecksRequest::Failover(on), out)

@@ -81,7 +81,7 @@ pub struct MirrorSafeguards {
     /// Whether this node has accepted `prim`, and has neither completed nor cancelled it.
     #[serde(default)]
     pub is_prim_pending: bool,
-    /// Whether the application has only just been started again after a start in vain.
+    /// Whether a start on this node did not last, and no later one has lasted yet.
     #[serde(default)]
     pub is_on_probation: bool,
     /// Whether this node may have lost received writes that were only in its memory.

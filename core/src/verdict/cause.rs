@@ -59,6 +59,9 @@ pub enum VerdictCause {
     StartFailed {
         node: String,
         script: String,
+        /// Whether the script succeeded, but the application did not appear or soon died.
+        #[serde(default)]
+        did_not_last: bool,
     },
     /// A failover rule is about to act because of these resources.
     CheckFails {

@@ -170,7 +170,7 @@ impl<'a> Member<'a> {
     pub(super) fn defect(&self) -> Option<VerdictCause> {
         let (status, node) = (self.status()?, self.name());
         if let Some(script) = status.failed_script.clone() {
-            return Some(VerdictCause::StartFailed { node, script });
+            return Some(VerdictCause::StartFailed { node, script, did_not_last: false });
         }
         // Older releases report a failed script only in `problem`. They can be recognised by their
         // empty list of commands.
@@ -181,9 +181,9 @@ impl<'a> Member<'a> {
             let late = status.checks.late.iter().map(|it| format!("{it} has not appeared yet"));
             return Some(VerdictCause::CheckFails { node, resources: late.collect() });
         }
-        if self.safeguards().is_some_and(|it| it.is_on_probation) {
+        if status.is_on_probation() && status.phase == Phase::Ready {
             let script = ScriptName::StartPrim.file_name().to_owned();
-            return Some(VerdictCause::StartFailed { node, script });
+            return Some(VerdictCause::StartFailed { node, script, did_not_last: true });
         }
         let rule = status.checks.rule.as_ref()?;
         (rule.at.is_some() && rule.action != RuleAction::Wakeup.word())

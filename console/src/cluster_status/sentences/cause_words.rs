@@ -127,6 +127,16 @@ words! {
     start_failed(script, node)
         "The script {script} failed on {node}." "Le script {script} a échoué sur {node}."
         "Das Skript {script} ist auf {node} fehlgeschlagen." "El script {script} falló en {node}.";
+    did_not_last(node)
+        "The application did not keep running after a start on {node}."
+        "L’application n’est pas restée en marche après un démarrage sur {node}."
+        "Die Anwendung lief nach einem Start auf {node} nicht weiter."
+        "La aplicación no siguió funcionando tras un inicio en {node}.";
+    watches_start(node)
+        "Havre is watching the new start. If it fails too, check the log of {node}."
+        "Havre surveille le nouveau démarrage. S’il échoue aussi, consultez le journal de {node}."
+        "Havre beobachtet den neuen Start. Scheitert auch er, prüfen Sie das Protokoll von {node}."
+        "Havre vigila el nuevo inicio. Si también falla, consulte el registro de {node}.";
     havre_retries(node)
         "Havre will start it there again. Check the log of {node} and fix the cause."
         "Havre l’y redémarrera. Consultez le journal de {node} et corrigez la cause."

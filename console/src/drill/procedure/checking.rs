@@ -4,33 +4,17 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use havre_core::{
-    checks::{DRILL_DETECTOR, checker::CheckerSettings, settings::ChecksSettings},
-    config::module::CheckerClass,
-    probe::Probe,
+    checks::{checker::CheckerSettings, settings::ChecksSettings},
     resource::ResourceState,
 };
-use havre_runtime::api::routes::checks::LoopCommand;
 
 use super::{CHECKER_MARGIN, DrillOmission, RunningDrill, StepEnd, serves, trouble};
-
-/// The shortest and the longest time for which the application must keep working. An application
-/// may pass the first check and die a moment later.
-const DWELL: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(120));
-/// The time that is allowed for one check of an application that has died.
-const CHECK_DURATION: Duration = Duration::from_secs(2);
 
 impl RunningDrill<'_> {
     /// Returns the checkers that watch the application on the primary.
     pub(super) fn application_checkers(&self) -> Vec<CheckerSettings> {
         let mut all = ChecksSettings::new(self.name, &self.module.config).checkers;
-        all.retain(|checker| {
-            use Probe::{Processes, Program, Service, Tcp};
-            matches!(checker.class, CheckerClass::Prim | CheckerClass::Both)
-                && matches!(
-                    checker.probe,
-                    Processes { .. } | Service { .. } | Tcp { .. } | Program { .. }
-                )
-        });
+        all.retain(CheckerSettings::watches_application);
         all
     }
 
@@ -46,7 +30,8 @@ impl RunningDrill<'_> {
         let modules = cluster.modules.iter().filter_map(|it| cluster.status(node, &it.name));
         let failed = modules.filter(|module| {
             let mut needed = module.safeguards.iter().flat_map(|it| &it.dependencies);
-            module.failed_script.is_some() && needed.any(|it| it == self.name)
+            (module.failed_script.is_some() || module.is_on_probation())
+                && needed.any(|it| it == self.name)
         });
         failed.map(|it| it.name.clone() + ", which depends on it, did not start; ").collect()
     }
@@ -55,11 +40,9 @@ impl RunningDrill<'_> {
     /// time to look again. If that fails, the outage counts from when the application last worked.
     pub(super) async fn checkers(&mut self, node: &str) -> Result<StepEnd> {
         let (checkers, mut worked_at) = (self.application_checkers(), Instant::now());
-        if checkers.is_empty() {
+        let Some(dwell) = ChecksSettings::new(self.name, &self.module.config).proof_time() else {
             return Ok(StepEnd::NotTried(DrillOmission::NoChecker));
-        }
-        let rounds = checkers.iter().map(|it| it.interval + CHECK_DURATION);
-        let dwell = rounds.max().unwrap_or_default().clamp(DWELL.0, DWELL.1);
+        };
         let starts = self.status(node).await?.starts;
         let (mut missing, mut works_since) = (Vec::new(), None::<Instant>);
         let limit = self.checker_limit(&checkers) + dwell;
@@ -97,17 +80,13 @@ impl RunningDrill<'_> {
         if end.is_err() {
             self.interrupted_at.get_or_insert(worked_at);
             self.failed_on.push(node.to_owned());
-            self.died_on = (has_died || !missing.is_empty()).then(|| node.to_owned());
+        }
+        if let Err(failure) = &end
+            && (has_died || !missing.is_empty())
+        {
+            let reported = self.client(node).report_failed_start(self.name).await;
+            reported.with_context(|| format!("{failure:#}; {node} has not recorded that"))?;
         }
         end
-    }
-
-    /// Makes the verdict remember a death, however long after the start it came. Call this when the
-    /// application has left that node, because a start there erases the report.
-    pub(super) async fn report_death(&self) -> Result<()> {
-        let Some(node) = &self.died_on else { return Ok(()) };
-        let client = self.client(node);
-        let reply = client.restart_limit(self.name, LoopCommand::IncLoop, Some(DRILL_DETECTOR));
-        reply.await.map(drop).with_context(|| format!("cannot report the failure to {node}"))
     }
 }

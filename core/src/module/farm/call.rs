@@ -41,8 +41,7 @@ impl CheckedModule for FarmModule {
             ChecksRequest::Held(reason) => self.runner.hold(reason),
             // A farm has no failover, and no secondary.
             ChecksRequest::Failover(_)
-            | ChecksRequest::StartLasted
-            | ChecksRequest::DrillFailed
+            | ChecksRequest::Probation(_)
             | ChecksRequest::Depends(_) => {}
             ChecksRequest::Holds(holds) => self.runner.holds = holds,
         }

@@ -4,7 +4,6 @@
 use super::{Mirror, MirrorAction, MirrorMode, SecondaryProgress};
 use crate::{
     checks::{checker::RunningClasses, restart_limit::RetryStage},
-    effect::ScriptName,
     machine::Out,
     module::{
         runner::ModuleKind,
@@ -96,13 +95,7 @@ impl Mirror {
         out: &mut Out<MirrorAction>,
     ) {
         match request {
-            ChecksRequest::Called(call) => {
-                if call.is_start_in_vain {
-                    self.is_on_probation = true;
-                    self.takeover_failure.script = Some(ScriptName::StartPrim.file_name().into());
-                }
-                self.called(now, call, out);
-            }
+            ChecksRequest::Called(call) => self.called(now, call, out),
             ChecksRequest::Held(reason) => self.hold(now, reason, out),
             ChecksRequest::Depends(reason) => self.dependency = reason,
             ChecksRequest::Failover(on) => {
@@ -110,12 +103,7 @@ impl Mirror {
                 self.search.failover_off &= !on;
                 self.settings.failover = on;
             }
-            ChecksRequest::StartLasted => self.is_on_probation = false,
-            ChecksRequest::DrillFailed => {
-                self.takeover_failure
-                    .script
-                    .get_or_insert_with(|| ScriptName::StartPrim.file_name().into());
-            }
+            ChecksRequest::Probation(is_on) => self.is_on_probation = is_on,
             ChecksRequest::Holds(holds) => self.runner.holds = holds,
         }
     }

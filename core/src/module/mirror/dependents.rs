@@ -99,9 +99,7 @@ impl Mirror {
             && self.mode != MirrorMode::Stopped;
         let is_fit = self.can_take_over() && self.storage.lack_of_room().is_none();
         match is_stranded {
-            true if is_peer_out && self.takeover_failure == Default::default() => {
-                DependentNeed::ThisNode
-            }
+            true if is_peer_out && !self.has_failed_takeover() => DependentNeed::ThisNode,
             _ if (has_only_copy || is_fit) && self.is_better_off(peer) => DependentNeed::BetterHere,
             true => DependentNeed::PerhapsThisNode,
             false if has_only_copy => DependentNeed::PerhapsThisNode,

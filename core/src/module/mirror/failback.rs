@@ -310,8 +310,7 @@ impl Mirror {
     pub(super) fn note_reminders(&mut self, out: &mut Out<MirrorAction>) {
         if matches!(self.mode, MirrorMode::Primary { .. }) {
             // With `onstartfailure="ignore"`, a node is primary even if its start script failed.
-            let earlier = self.takeover_failure.script.take().filter(|_| self.is_on_probation);
-            self.takeover_failure.script = self.runner.start_failed.map(str::to_owned).or(earlier);
+            self.takeover_failure.script = self.runner.start_failed.map(str::to_owned);
             self.after_failure = FailureSequel::Nothing;
         }
         let unfinished = UnfinishedWork {
@@ -330,6 +329,11 @@ impl Mirror {
         let is_trying = self.after_failure != FailureSequel::Nothing && !self.mode.follows()
             || matches!(self.mode, MirrorMode::Primary { .. });
         self.takeover_failure.script.clone().filter(|_| !is_trying)
+    }
+
+    /// Returns whether the application did not start or did not last when this node last tried.
+    pub(super) fn has_failed_takeover(&self) -> bool {
+        self.takeover_failure != Default::default() || self.is_on_probation
     }
 
     fn peer_is_started(&self) -> bool {

@@ -74,14 +74,13 @@ impl Mirror {
         self.mode == MirrorMode::Secondary { data: FollowingProgress::Ready }
             && self.settings.failover
             && self.is_healthy()
-            && self.takeover_failure == Default::default()
+            && !self.has_failed_takeover()
             && self.no_address.is_none()
     }
 
     pub(super) fn fitness(&self) -> ServingFitness {
         ServingFitness {
-            can_start: self.takeover_failure == Default::default()
-                && self.application_obstacle().is_none(),
+            can_start: !self.has_failed_takeover() && self.application_obstacle().is_none(),
             has_room: self.storage.lack_of_room().is_none(),
             reaches_witness: self.reach.witness,
             witness: self.reach.sighting,

@@ -259,8 +259,7 @@ impl Mirror {
         if !is_due || !std::mem::take(&mut self.following.is_preferred) {
             return;
         }
-        let may_start = self.takeover_failure == Default::default()
-            || self.after_failure == FailureSequel::Repair;
+        let may_start = !self.has_failed_takeover() || self.after_failure == FailureSequel::Repair;
         if may_start && self.handicap().is_none() && self.dependency.is_none() {
             self.notify(
                 EventKind::ActionCalled { action: ModuleAction::Swap, by: Actor::DefaultPrimary },

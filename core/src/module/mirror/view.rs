@@ -232,8 +232,7 @@ impl Mirror {
             witness_problem: None,
             address_answers: self.address_answers(),
             is_prim_pending: self.search.requested.is_prim(),
-            is_on_probation: self.is_on_probation
-                && matches!(self.mode, MirrorMode::Primary { .. }),
+            is_on_probation: self.is_on_probation,
             is_not_flushed: self.lineage().copy == CopyState::NotFlushed,
             impediment: self.impediment(now),
             writes_fail: self.application

@@ -2,6 +2,7 @@
 //! classes and the restart limit.
 
 use havre_core::{
+    checks::DRILL_DETECTOR,
     checks_record::{LoopStatus, MaintenanceSwitch},
     resource::{ResourceName, ResourceState},
 };
@@ -44,6 +45,11 @@ impl AdminClient {
     pub async fn class(&self, module: &str, class: &str, on: bool) -> Result<(), ClientError> {
         let path = format!("/api/v1/modules/{module}/class?name={}&on={on}", escaped(class));
         self.request(Method::POST, &path).await.map(drop)
+    }
+
+    /// Makes the verdict remember that the application has died on this node after its start.
+    pub async fn report_failed_start(&self, module: &str) -> Result<(), ClientError> {
+        self.restart_limit(module, LoopCommand::IncLoop, Some(DRILL_DETECTOR)).await.map(drop)
     }
 
     /// Reads or changes the restart limit. `by` names the checker that reports a failure. If `by`

@@ -1,0 +1,58 @@
+//! Decides whether a start of the application has lasted.
+//!
+//! A start script can succeed although the application never appears, or soon dies. The node is
+//! then *on probation*, and the module is not protected, until a start there has lasted.
+
+use std::time::Duration;
+
+use super::{Checks, ChecksOutput, checker::Checker};
+use crate::{machine::Out, resource::ResourceState, time::Instant};
+
+/// If the application dies within this time, its start counts as failed.
+pub(super) const FIRST_MOMENTS: Duration = Duration::from_secs(2);
+
+/// The detector in whose name a drill or an evacuation reports that the application does not last
+/// on a node. An earlier release counts the report as one ordinary failure.
+pub const DRILL_DETECTOR: &str = "havre-drill";
+
+impl Checks {
+    pub const fn is_on_probation(&self) -> bool {
+        self.record.probation.is_some()
+    }
+
+    /// Demands that the application works for `span` from now on. The caller saves the record.
+    pub(super) fn begin_probation(&mut self, span: Duration) {
+        self.record.probation = self.record.probation.max(Some(span));
+        self.works_since = None;
+    }
+
+    pub(super) fn probation_ends(&self) -> Option<Instant> {
+        Some(self.works_since? + self.record.probation?)
+    }
+
+    /// Returns whether the running application has yet to work for as long as a drill demands.
+    pub(super) fn is_unproven(&self, now: Instant) -> bool {
+        let is_short = |span| self.works_since.is_none_or(|since| now < since + span);
+        self.classes.prim && self.settings.proof_time().is_some_and(is_short)
+    }
+
+    fn application_works(&self) -> bool {
+        let is_undecided = |(checker, place): (&Checker, &usize)| {
+            let is_first = self.resources.state(*place) == ResourceState::Init;
+            checker.is_late() || is_first && checker.awaits_finding()
+        };
+        self.classes.prim
+            && !(self.disk_stalls || self.is_calling() || self.failover.is_about_to_act())
+            && self.handlers.is_empty()
+            && !self.checkers.iter().zip(&self.places).any(is_undecided)
+    }
+
+    /// This function is called after every input and every timeout.
+    pub(super) fn watch_start(&mut self, now: Instant, out: &mut Out<ChecksOutput>) {
+        self.works_since = self.application_works().then(|| self.works_since.unwrap_or(now));
+        if self.probation_ends().is_some_and(|at| now >= at) {
+            self.record.probation = None;
+            self.persist(now, None, out);
+        }
+    }
+}
