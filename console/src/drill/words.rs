@@ -9,7 +9,7 @@ use crate::words::{Language, words};
 pub(super) fn step(l: Language, drill: &DrillRecord, kind: DrillStepKind) -> String {
     let (primary, secondary) = (&drill.primary, &drill.secondary);
     match kind {
-        DrillStepKind::Begin => is_protected(l),
+        DrillStepKind::Begin => is_ready(l),
         DrillStepKind::Verify => verify(l),
         DrillStepKind::RestorePoint => restore_point(l),
         DrillStepKind::SwitchOver => switch_over(l, secondary),
@@ -139,9 +139,9 @@ words! {
     passed() "passed" "réussi" "bestanden" "superado";
     failed() "FAILED" "ÉCHEC" "FEHLGESCHLAGEN" "FALLIDO";
     not_tried() "not tried" "non testé" "nicht getestet" "no probado";
-    is_protected()
-        "The application is protected" "L’application est protégée"
-        "Die Anwendung ist geschützt" "La aplicación está protegida";
+    is_ready()
+        "Both servers are ready and in sync" "Les deux serveurs sont prêts et synchronisés"
+        "Beide Server sind bereit und synchron" "Ambos servidores están listos y sincronizados";
     verify()
         "Compare the two copies of the data" "Comparer les deux copies des données"
         "Die beiden Kopien der Daten vergleichen" "Comparar las dos copias de los datos";

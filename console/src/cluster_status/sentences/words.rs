@@ -53,10 +53,10 @@ words! {
         "Sofort handeln: Die Anwendung läuft auf beiden Servern"
         "Actúe de inmediato: la aplicación se está ejecutando en ambos servidores";
     if_it_fails(node)
-        "If {node} fails now, the application will be unavailable."
-        "Si {node} tombe en panne maintenant, l’application sera indisponible."
-        "Fällt {node} jetzt aus, ist die Anwendung nicht mehr verfügbar."
-        "Si {node} falla ahora, la aplicación quedará fuera de servicio.";
+        "If {node} fails now, the application may be unavailable."
+        "Si {node} tombe en panne maintenant, l’application risque d’être indisponible."
+        "Fällt {node} jetzt aus, ist die Anwendung womöglich nicht mehr verfügbar."
+        "Si {node} falla ahora, la aplicación puede quedar fuera de servicio.";
     if_it_fails_unheard(node)
         "If {node} stops now, the other server may continue with older data."
         "Si {node} s’arrête maintenant, l’autre serveur peut continuer avec des données anciennes."
