@@ -118,6 +118,8 @@ pub struct ModuleCall {
     pub services: Option<String>,
     /// The reason to show while the module waits. It is set only if `verb` is `Wait`.
     pub wait: Option<WaitReason>,
+    /// Whether the application has not worked since its start, or has failed a drill here too.
+    pub is_node_suspect: bool,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -189,6 +191,8 @@ pub struct Checks {
     disk_stalls: bool,
     /// Since when the checkers have found the application working without a break.
     works_since: Option<Instant>,
+    /// Whether they have done so at any time since its start.
+    has_worked: bool,
 }
 
 /// Says who set a resource (a checker, a rule or a user) and why.
@@ -239,6 +243,7 @@ impl Checks {
             refused: RefusedRepairs::default(),
             disk_stalls: false,
             works_since: None,
+            has_worked: false,
         };
         checks.show_switches(now);
         checks
@@ -554,7 +559,13 @@ impl Machine for Checks {
         }
         if self.restart_limit.retry(now) {
             let by = Actor::Retry;
-            let call = ModuleCall { verb: ModuleAction::Start, by, services: None, wait: None };
+            let call = ModuleCall {
+                verb: ModuleAction::Start,
+                by,
+                services: None,
+                wait: None,
+                is_node_suspect: false,
+            };
             self.persist(now, Some(call), out);
         }
         self.reply_to_fulfilled(now, out);

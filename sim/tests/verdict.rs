@@ -400,9 +400,11 @@ fn a_mirror_is_no_better_protected_than_the_mirrors_that_it_needs() {
 fn watched_pair() -> TestCluster {
     let watched = "format = 1\nname = 'watched'\ntimeline = [{ at = '10s', end = true }]\n\
         [[check]]\nkind = 'process'\nident = 'app'\nwhen = 'prim'\naction = 'restart'\n\
-        interval = '10s'";
-    let checks = Scenario::parse("watched", watched).expect("it is valid").plan.setup.checks;
-    let mut pair = TestCluster::judged(ClusterSetup { checks, ..mirror(Policy::Lease) }, &[]);
+        interval = '10s'\n[guard]\nretry = '5s'";
+    let parsed = Scenario::parse("watched", watched).expect("it is valid").plan.setup;
+    let (checks, restart_limit) = (parsed.checks, parsed.restart_limit);
+    let setup = ClusterSetup { checks, restart_limit, ..mirror(Policy::Lease) };
+    let mut pair = TestCluster::judged(setup, &[]);
     pair.become_pair();
     pair
 }
@@ -437,4 +439,19 @@ fn a_failed_drill_outlives_a_reboot_and_a_start_that_is_shorter_than_a_drill() {
     assert_verdict!(found, Unprotected, Cause::StartFailed { did_not_last: true, .. });
     pair.run_ms(6_000);
     assert_verdict!(verdict(&pair, &[A, B]), Protected, Cause::PairReady { .. });
+}
+
+#[test]
+fn an_application_that_never_appears_moves_unless_it_has_failed_on_the_other_node_too() {
+    let mut pair = watched_pair();
+    pair.play(
+        "order = 'a', do = 'swap'
+         expect = 'b PRIM Ready', within = '5s'
+         check = 'b', of = 'proc.app', do = 'fails'
+         expect = 'a PRIM Ready', within = '15s'
+         check = 'a', of = 'proc.app', do = 'fails'
+         hold = 'b SECOND Ready', for = '20s'",
+    );
+    let found = verdict(&pair, &[A, B]);
+    assert_verdict!(found, Unprotected, Cause::StartFailed { did_not_last: true, .. });
 }

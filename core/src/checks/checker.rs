@@ -154,6 +154,13 @@ impl Checker {
                 .is_some_and(|it| !it.seen_up || now < it.started_at + FIRST_MOMENTS)
     }
 
+    /// Returns whether a part of the application has missed its time to appear.
+    pub(super) fn has_never_appeared(&self) -> bool {
+        self.settings.watches_application()
+            && self.state == ResourceState::Down
+            && self.running.as_ref().is_some_and(|it| !it.seen_up)
+    }
+
     /// Returns whether a probe with a time limit is running.
     pub(super) fn awaits_finding(&self) -> bool {
         self.settings.limit.is_some()

@@ -50,6 +50,7 @@ impl Checks {
     /// This function is called after every input and every timeout.
     pub(super) fn watch_start(&mut self, now: Instant, out: &mut Out<ChecksOutput>) {
         self.works_since = self.application_works().then(|| self.works_since.unwrap_or(now));
+        self.has_worked = self.classes.prim && (self.has_worked || self.works_since.is_some());
         if self.probation_ends().is_some_and(|at| now >= at) {
             self.record.probation = None;
             self.persist(now, None, out);

@@ -9,8 +9,11 @@
 use std::time::Duration;
 
 use super::{
-    Checks, ChecksOutput, ModuleCall, checker::DirectAction, failover::ModuleActivity,
-    probation::FIRST_MOMENTS, restart_limit::RestartLimitOutcome,
+    Checks, ChecksOutput, ModuleCall,
+    checker::{Checker, DirectAction},
+    failover::ModuleActivity,
+    probation::FIRST_MOMENTS,
+    restart_limit::RestartLimitOutcome,
 };
 use crate::{
     config::module::ProcessAction,
@@ -112,18 +115,24 @@ impl Checks {
         if is_start_in_vain {
             self.begin_probation(FIRST_MOMENTS);
         }
+        let has_never_worked = is_start_in_vain
+            && !self.has_worked
+            && self.checkers.iter().any(Checker::has_never_appeared);
+        let is_node_suspect = has_never_worked || self.record.probation > Some(FIRST_MOMENTS);
         let call = match verdict {
             RestartLimitOutcome::Go => ModuleCall {
                 verb: verb_of(found.action),
                 by: Actor::Detected(cause),
                 services: found.services,
                 wait,
+                is_node_suspect,
             },
             RestartLimitOutcome::Exhausted => ModuleCall {
                 verb: ModuleAction::Stop,
                 by: Actor::MaxLoop(cause),
                 services: None,
                 wait: None,
+                is_node_suspect,
             },
         };
         let retries = call.verb == ModuleAction::Stop && self.restart_limit.give_up(now);

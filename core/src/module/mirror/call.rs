@@ -95,7 +95,7 @@ impl Mirror {
         out: &mut Out<MirrorAction>,
     ) {
         match request {
-            ChecksRequest::Called(call) => self.called(now, call, out),
+            ChecksRequest::Called(call) => self.called(now, self.placed(now, call), out),
             ChecksRequest::Held(reason) => self.hold(now, reason, out),
             ChecksRequest::Depends(reason) => self.dependency = reason,
             ChecksRequest::Failover(on) => {

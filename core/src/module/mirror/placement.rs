@@ -11,6 +11,7 @@ use super::{
     DependentNeed, FollowingProgress, Mirror, MirrorAction, MirrorMode, SecondaryProgress,
 };
 use crate::{
+    checks::ModuleCall,
     event::{Actor, Cause, EventKind, ModuleAction},
     ids::NodeId,
     machine::Out,
@@ -119,6 +120,20 @@ impl Mirror {
         let cut_off =
             || "this node reaches neither the witness nor all heartbeat networks".to_owned();
         full.map(|it| it.to_string()).or(is_cut_off.then(cut_off))
+    }
+
+    /// Turns a restart into a switchover if the application does not work here, and the peer is
+    /// fit. The peer reports its own failed starts, so the application moves only once.
+    pub(super) fn placed(&self, now: Instant, call: ModuleCall) -> ModuleCall {
+        let peer = self.summary().filter(|it| it.failover).and_then(|it| it.fitness);
+        let moves = call.is_node_suspect
+            && call.verb == ModuleAction::Restart
+            && self.settings.retries
+            && self.settings.failover
+            && self.mode == MirrorMode::Primary { link: SecondaryProgress::InSync }
+            && peer.is_some_and(|it| it.can_start && it.has_room)
+            && !self.clients.is_other_cut_off(now);
+        if moves { ModuleCall { verb: ModuleAction::Swap, services: None, ..call } } else { call }
     }
 
     /// Starts a switchover if a handicap has lasted. The peer's heartbeats cause regular calls.
