@@ -118,6 +118,34 @@ fn a_failed_evacuation_brings_a_dependent_back_together_with_its_dependency() {
 }
 
 #[test]
+fn an_evacuation_fails_and_brings_back_an_application_that_dies_on_the_other_node() {
+    need::root();
+    let mut site = OperatedCluster::build(|place| {
+        let own = place.join("data");
+        let start = "#!/bin/sh\nsleep \"$(cat \"$SAFEVAR/life\")\" 0.0123 >/dev/null 2>&1 &\n";
+        let mut module = mirror(&own.join("files"), &[("start_prim", start)]);
+        let checker = r#"<errd><proc name="sleep" argregex="0123" class="prim" action="stop"/>"#;
+        module.name = "db".into();
+        module.userconfig =
+            module.userconfig.replace("</service>", &format!("{checker}</errd></service>"));
+        two_nodes(&own, vec![module])
+    });
+    for (node, seconds) in [(0, "600"), (1, "3")] {
+        fs::write(site.cluster.state_dir(node).join("life"), seconds).expect("writes");
+        site.shell(node, &format!("mkdir -p {}", site.path("data/files").display()));
+        site.start(node);
+    }
+    site.commands(0, "prim -m db");
+    site.reaches(0, "db", &[State::Alone]);
+    site.commands(1, "second -m db");
+    site.whole("db");
+    let output = site.refused(0, "evacuate");
+    assert!(output.contains("db has not kept running on node2"), "{output}");
+    site.reaches(0, "db", &[State::Alone]);
+    assert!(site.status(1, "db").is_on_probation());
+}
+
+#[test]
 #[ignore = "soak: watches for 25 s that nothing moves"]
 fn a_dependency_leaves_its_full_disk_only_when_its_dependent_has_room_on_the_other_node() {
     need::root();

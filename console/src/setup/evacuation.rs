@@ -7,7 +7,7 @@
 //!
 //! The modules leave one at a time. If the other node turns out to be unable to start applications,
 //! only one application is affected, and its module is started again on the evacuated node, along
-//! with the modules that it needs.
+//! with the modules that it needs. Finally, the moved applications must keep working for a while.
 
 mod job;
 mod page;
@@ -21,6 +21,7 @@ use std::{
 
 use anyhow::{Context, Result, bail, ensure};
 use havre_core::{
+    checks::settings::PROOF_TIME_MAX,
     effect::ModuleCommand,
     status::{DrainState, ModuleStatus, NodeStatus, State},
 };
@@ -62,6 +63,17 @@ pub struct EvacuationPlan {
     pub departures: Vec<(String, Departure)>,
 }
 
+/// A node that has yet to prove that it can run an application alone.
+struct Successor {
+    node: String,
+    /// The module's status on that node when the application was left to it.
+    status: ModuleStatus,
+}
+
+fn log_advice(node: &str, module: &str) -> String {
+    format!("\n  see why: havre -H {node} log -m {module}")
+}
+
 impl NodeEvacuation {
     /// Fails unless every application can continue on another node. Changes nothing.
     pub async fn plan(&self) -> Result<EvacuationPlan> {
@@ -69,6 +81,7 @@ impl NodeEvacuation {
         let node = &survey.own.name;
         let refused = || format!("{node} cannot be evacuated, and nothing was changed");
         let departures = survey.departures().with_context(refused)?;
+        survey.check_primaries().with_context(refused)?;
         Ok(EvacuationPlan { before: survey.own, departures })
     }
 
@@ -76,8 +89,17 @@ impl NodeEvacuation {
     pub async fn run(&self, plan: &EvacuationPlan) -> Result<()> {
         let node = &plan.before.name;
         let emptied = async {
+            let mut successors = Vec::new();
             for (name, planned) in &plan.departures {
-                self.leave(&plan.before, name, planned).await?;
+                successors.extend(self.leave(&plan.before, name, planned).await?);
+            }
+            for successor in &successors {
+                if let Err(failure) = self.await_proof(successor).await {
+                    let all =
+                        successors.iter().map(|it| it.status.name.as_str()).collect::<Vec<_>>();
+                    let advice = log_advice(&successor.node, &successor.status.name);
+                    bail!("{failure:#}{advice}{}", self.start_again(&plan.before, &all).await);
+                }
             }
             let left = self.settled_survey().await?.departures()?;
             left.first().map_or(Ok(()), |(name, _)| bail!("{name} was started meanwhile"))
@@ -110,11 +132,16 @@ impl NodeEvacuation {
     }
 
     /// Moves one module off the node `from`.
-    async fn leave(&self, from: &NodeStatus, name: &str, planned: &Departure) -> Result<()> {
+    async fn leave(
+        &self,
+        from: &NodeStatus,
+        name: &str,
+        planned: &Departure,
+    ) -> Result<Option<Successor>> {
         // Check again that the module can leave, because moving the previous modules may have taken
         // minutes.
         let Some(departure) = self.settled_survey().await?.departure_of(name)? else {
-            return Ok(());
+            return Ok(None);
         };
         (self.report)(&format!("{name}: {departure}\n"))?;
         if departure == Departure::Drain {
@@ -127,26 +154,61 @@ impl NodeEvacuation {
         let here = self.watch(&self.client, name, self.timeout_seconds, stopped).await?;
         ensure!(stopped(&here), "{name} is still stopping: see `havre log -m {name}` there");
         // A dependent may have stopped serving while its dependency was moving.
-        let Departure::HandOver { to } = planned.min(&departure) else { return Ok(()) };
-        let Err(failure) = self.await_takeover(to, name).await else {
-            return (self.report)(&format!("{name}: runs on {to}\n"));
+        let Departure::HandOver { to } = planned.min(&departure) else { return Ok(None) };
+        match self.await_takeover(to, name).await {
+            Ok(status) => {
+                (self.report)(&format!("{name}: runs on {to}\n"))?;
+                Ok(Some(Successor { node: to.clone(), status }))
+            }
+            Err(failure) => {
+                let sequel = self.start_again(from, &[name]).await;
+                bail!("{failure:#}{}{sequel}", log_advice(to, name))
+            }
+        }
+    }
+
+    /// Starts modules and their dependencies on the node that they have left, and returns one line
+    /// for each.
+    async fn start_again(&self, node: &NodeStatus, names: &[&str]) -> String {
+        let (from, mut started, mut lines) = (&node.name, BTreeSet::new(), String::new());
+        let mut all = Vec::new();
+        for name in names {
+            all.extend(dependencies(node, name).into_iter().rev().chain([*name]));
+        }
+        all.retain(|name| started.insert(*name));
+        for name in all {
+            lines += "\n  ";
+            lines += &match self.client.give(name, ModuleCommand::Start, None).await {
+                Ok(()) => format!("{name} was started on {from} again, so that it can fail back"),
+                Err(why) => format!("{why}; to fail back, run: havre -H {from} start -m {name}"),
+            };
+        }
+        lines
+    }
+
+    /// Waits until the checkers have seen the application work for as long as a drill demands.
+    async fn await_proof(&self, Successor { node, status }: &Successor) -> Result<()> {
+        let (name, other) = (&status.name, self.client.clone().on_node(node));
+        if status.checks.is_unproven {
+            (self.report)(&format!("{name}: checking that it keeps running on {node}\n"))?;
+        }
+        let runs = |now: &ModuleStatus| {
+            has_reached(now, &[State::Alone, State::Prim]) && now.starts == status.starts
         };
-        let mut sequel = String::new();
-        for name in dependencies(from, name).into_iter().rev().chain([name]) {
-            sequel += &format!("\n  {}", self.start_again(&from.name, name).await);
+        let is_decided = |now: &ModuleStatus| !runs(now) || !now.checks.is_unproven;
+        let seconds = self.timeout_seconds.saturating_add(PROOF_TIME_MAX.as_secs());
+        let last = self.watch(&other, name, seconds, is_decided).await?;
+        let failure = format!("{name} has not kept running on {node}");
+        if last.starts > status.starts
+            || last.checks.restart_limit.count > status.checks.restart_limit.count
+        {
+            other.report_failed_start(name).await.context(failure.clone())?;
         }
-        bail!("{failure:#}\n  see why: havre -H {to} log -m {name}{sequel}")
+        ensure!(runs(&last) && !last.checks.is_unproven, failure);
+        Ok(())
     }
 
-    /// Starts a module on the node that it has left, and returns the result as a sentence.
-    async fn start_again(&self, from: &str, name: &str) -> String {
-        match self.client.give(name, ModuleCommand::Start, None).await {
-            Ok(_) => format!("{name} was started on {from} again, so that it can fail back"),
-            Err(error) => format!("{error}; to fail back, run: havre -H {from} start -m {name}"),
-        }
-    }
-
-    async fn await_takeover(&self, to: &str, name: &str) -> Result<()> {
+    async fn await_takeover(&self, to: &str, name: &str) -> Result<ModuleStatus> {
         let serves = |module: &ModuleStatus| has_reached(module, &[State::Alone]);
         let ended = |module: &ModuleStatus| serves(module) || has_reached(module, &[State::Stop]);
         let other = self.client.clone().on_node(to);
@@ -158,7 +220,7 @@ impl NodeEvacuation {
             there.phase,
             there.problem.unwrap_or_else(|| there.reason.to_string())
         );
-        Ok(())
+        Ok(there)
     }
 
     async fn drain(&self, name: &str) -> Result<()> {

@@ -107,6 +107,24 @@ impl EvacuationSurvey {
         all.filter(|(_, module)| module.name == name && has_reached(module, states)).collect()
     }
 
+    /// Fails if an application keeps failing on another node, and may have to return to this one.
+    pub(super) fn check_primaries(&self) -> Result<()> {
+        let is_standby = |there: &&ModuleStatus| {
+            self.own.modules.iter().any(|own| own.name == there.name && !own.stays_stopped())
+        };
+        for node in &self.others {
+            for there in node.modules.iter().filter(is_standby) {
+                ensure!(
+                    !(there.is_on_probation() && matches!(there.state, State::Prim | State::Alone)),
+                    "{} did not keep running on {}: try again when a start there has lasted",
+                    there.name,
+                    node.name
+                );
+            }
+        }
+        Ok(())
+    }
+
     pub(super) fn decide(&self, module: &ModuleStatus) -> Result<Option<Departure>, Obstacle> {
         let primary = self.elsewhere(&module.name, &[State::Prim, State::Alone]).pop();
         // A primary on another node needs a second vote, from this node or from the witness. This
