@@ -64,7 +64,7 @@ pub(super) struct AddressProbes {
 enum AddressAnswers {
     None,
     Since(Instant),
-    /// The address has answered for [`ANSWER_LIMIT`].
+    /// The address has answered for [`Mirror::answer_limit`].
     Lasting,
 }
 
@@ -100,6 +100,16 @@ impl Mirror {
     /// Returns whether the peer may continue alone without any record that this node could see.
     fn may_be_left_behind(&self) -> bool {
         self.settings.policy != PolicyKind::Lease && self.lineage().peer_in_sync
+    }
+
+    /// Returns for how long after its timeout a silent primary still holds its barriers. If it
+    /// ceased to hear this node before it fell silent, its wait began earlier too.
+    pub(super) fn answer_limit(&self) -> Duration {
+        let lead = self.peer.heard_at.since(self.peer.echoed_at + self.settings.pulse);
+        let counts = self.may_be_left_behind()
+            && !self.settings.notice_period().is_zero()
+            && !self.search.requested.is_prim();
+        if counts { ANSWER_LIMIT.saturating_sub(lead) } else { ANSWER_LIMIT }
     }
 
     /// Returns when the next probe is due, or when the running one counts as unanswered.
@@ -147,7 +157,9 @@ impl Mirror {
         let answers = match probes.answers {
             _ if *outcome != Outcome::Reached(true) => AddressAnswers::None,
             AddressAnswers::None => AddressAnswers::Since(probes.at),
-            AddressAnswers::Since(first) if probes.at < first + ANSWER_LIMIT => probes.answers,
+            AddressAnswers::Since(first) if probes.at < first + self.answer_limit() => {
+                probes.answers
+            }
             _ => AddressAnswers::Lasting,
         };
         let are_awaited = probes.are_awaited && matches!(answers, AddressAnswers::Since(_));
