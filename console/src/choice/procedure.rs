@@ -43,8 +43,8 @@ pub(super) enum ChoiceFailure {
     #[error("the module no longer exists on {0}")]
     Removed(String),
     #[error(
-        "{0} is running the application and cannot be reached from here: stop the application \
-        on that server"
+        "{0} is running the application and cannot be reached from here: repair the network; if \
+         you stop the application on that server instead, its newer data will be missing here"
     )]
     OutOfReach(String),
     #[error("{node} is {state}: {reason}")]
