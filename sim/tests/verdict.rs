@@ -455,3 +455,18 @@ fn an_application_that_never_appears_moves_unless_it_has_failed_on_the_other_nod
     let found = verdict(&pair, &[A, B]);
     assert_verdict!(found, Unprotected, Cause::StartFailed { did_not_last: true, .. });
 }
+
+#[test]
+fn an_application_that_keeps_failing_is_named_before_a_stopped_secondary() {
+    let mut pair = watched_pair();
+    let verb = RestartLimitCommand::Increment { by: DRILL_DETECTOR.into() };
+    pair.ask(B, Command::Loop { module: MODULE, verb });
+    pair.play(
+        "order = 'a', do = 'swap'
+         expect = 'b PRIM Ready', within = '5s'
+         check = 'b', of = 'proc.app', do = 'fails'
+         order = 'a', do = 'stop'
+         expect = 'a STOP NotReady', within = '5s'",
+    );
+    assert_verdict!(verdict(&pair, &[A, B]), Unprotected, Cause::CheckFails { .. });
+}

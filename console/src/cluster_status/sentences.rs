@@ -297,6 +297,9 @@ fn headline(l: Language, verdict: &Verdict, has_silent_node: bool) -> String {
         (_, VerdictCause::AllStopped) => words::is_stopped(l),
         (Protection::NotRunning, _) if has_silent_node => words::is_not_running_nearby(l),
         (Protection::NotRunning, _) => words::is_not_running(l),
+        (_, VerdictCause::CheckFails { node, .. }) if verdict.serving.contains(node) => {
+            words::fails_a_check(l)
+        }
         (_, VerdictCause::Resynchronising { time_left: Some(left), .. }) => {
             words::unprotected_for(l, roughly(l, *left))
         }

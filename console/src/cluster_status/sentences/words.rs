@@ -44,6 +44,9 @@ words! {
         "Les serveurs signalent des états contradictoires"
         "Die Server melden widersprüchliche Zustände"
         "Los servidores notifican estados contradictorios";
+    fails_a_check()
+        "Started, but a check is failing" "Démarrée, mais un contrôle échoue"
+        "Gestartet, aber eine Prüfung schlägt fehl" "Iniciada, pero falla una comprobación";
     must_choose()
         "Choose which data to keep" "Choisissez les données à conserver"
         "Wählen Sie, welche Daten erhalten bleiben" "Elija qué datos conservar";
