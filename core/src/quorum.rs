@@ -476,6 +476,7 @@ impl Machine for Quorum {
                 self.was_last_man = false;
             }
             QuorumInput::Unbound => self.bound_until = now,
+            QuorumInput::PeerTimesOut(at) => self.notice_until = at + self.config.notice_period,
             QuorumInput::Release => {
                 self.was_last_man |= self.asks_witness() && self.is_last_man() && !self.peer_alive;
                 self.idle();

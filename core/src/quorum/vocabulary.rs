@@ -48,6 +48,8 @@ pub enum QuorumInput {
     /// This node was primary until its daemon restarted, so it cannot have promised anything to the
     /// peer.
     Unbound,
+    /// The peer was in sync when the daemon restarted. If it is silent, it times out by this time.
+    PeerTimesOut(Instant),
     /// This node no longer runs the application, and gives up its permission.
     Release,
     /// The peer's heartbeats started (`true`) or stopped (`false`) arriving.

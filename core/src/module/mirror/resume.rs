@@ -132,6 +132,10 @@ impl Mirror {
         let mode = MirrorMode::Resuming { generation: Some(generation), until };
         self.transition(now, mode, StateReason::AsksForQuorum, out);
         out.push(MirrorAction::Quorum(quorum::QuorumInput::Unbound));
+        if self.has_notice_period() {
+            let at = now + self.settings.timeout;
+            out.push(MirrorAction::Quorum(quorum::QuorumInput::PeerTimesOut(at)));
+        }
         let forced = !self.settings.procedure_options.replicated;
         self.after_proof(AwaitedProof::Promotion { generation, forced });
     }

@@ -102,6 +102,10 @@ impl Mirror {
         self.settings.policy != PolicyKind::Lease && self.lineage().peer_in_sync
     }
 
+    pub(super) fn has_notice_period(&self) -> bool {
+        self.may_be_left_behind() && !self.settings.notice_period().is_zero()
+    }
+
     /// Returns for how long after its timeout a silent primary still holds its barriers. If it
     /// ceased to hear this node before it fell silent, its wait began earlier too.
     pub(super) fn answer_limit(&self) -> Duration {
