@@ -423,7 +423,7 @@ impl Mirror {
         let record = self.runner.record_writer.durable();
         let usable = self.lineage().copy == CopyState::Consistent
             || mutant::active(Mutant::OutdatedMayPromote);
-        let may_lack_writes = self.outdated || !self.peer.alive && self.answer_limit().is_zero();
+        let may_lack_writes = self.outdated || self.has_notice_expired(now);
         let usable = usable && !may_lack_writes && !self.primary_may_restart_alone();
         if !(usable && data.is_current()) {
             let reason = match record.lineage.copy {

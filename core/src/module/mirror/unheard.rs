@@ -64,7 +64,7 @@ pub(super) struct AddressProbes {
 enum AddressAnswers {
     None,
     Since(Instant),
-    /// The address has answered for [`Mirror::answer_limit`].
+    /// The address has answered for [`ANSWER_LIMIT`].
     Lasting,
 }
 
@@ -106,14 +106,14 @@ impl Mirror {
         self.may_be_left_behind() && !self.settings.notice_period().is_zero()
     }
 
-    /// Returns for how long after its timeout a silent primary still holds its barriers. If it
-    /// ceased to hear this node before it fell silent, its wait began earlier too.
-    pub(super) fn answer_limit(&self) -> Duration {
-        let lead = self.peer.heard_at.since(self.peer.echoed_at + self.settings.pulse);
-        let counts = self.may_be_left_behind()
-            && !self.settings.notice_period().is_zero()
-            && !self.search.requested.is_prim();
-        if counts { ANSWER_LIMIT.saturating_sub(lead) } else { ANSWER_LIMIT }
+    /// Returns whether a silent primary may have stopped holding its barriers. Its wait began when
+    /// it last heard this node, and has continued even if this node was frozen.
+    pub(super) fn has_notice_expired(&self, now: Instant) -> bool {
+        let parted_at = self.peer.heard_at.min(self.peer.echoed_at + self.settings.pulse);
+        self.mode.follows()
+            && !self.peer.alive
+            && self.has_notice_period()
+            && now >= parted_at + self.settings.timeout + ANSWER_LIMIT
     }
 
     /// Returns when the next probe is due, or when the running one counts as unanswered.
@@ -161,16 +161,15 @@ impl Mirror {
         let answers = match probes.answers {
             _ if *outcome != Outcome::Reached(true) => AddressAnswers::None,
             AddressAnswers::None => AddressAnswers::Since(probes.at),
-            AddressAnswers::Since(first) if probes.at < first + self.answer_limit() => {
-                probes.answers
-            }
+            AddressAnswers::Since(first) if probes.at < first + ANSWER_LIMIT => probes.answers,
             _ => AddressAnswers::Lasting,
         };
+        let gives_way = answers == AddressAnswers::Lasting || self.has_notice_expired(now);
         let are_awaited = probes.are_awaited && matches!(answers, AddressAnswers::Since(_));
         let at = now + if are_awaited { PROBE_PERIOD } else { STATUS_PERIOD };
         self.search.address_probes =
             Some(AddressProbes { at, running: None, answers, are_awaited });
-        if probes.are_awaited && answers == AddressAnswers::Lasting {
+        if probes.are_awaited && gives_way {
             self.give_way_to_unheard(now, out);
         }
         true
