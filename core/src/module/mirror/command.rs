@@ -113,6 +113,11 @@ impl Mirror {
             .is_some_and(|summary| summary.open || summary.serving && summary.phase == Phase::Ready)
     }
 
+    pub(super) fn is_prim_pending(&self) -> bool {
+        self.search.requested.is_prim()
+            || matches!(self.runner.pending, Some(DeferredRequest::Command(it, _)) if it.is_prim())
+    }
+
     /// Cancels a pending `prim` if the peer turns out to be primary. Otherwise the command would
     /// take effect later, when the peer reboots.
     pub(super) fn cancel_obsolete_prim(&mut self, out: &mut Out<MirrorAction>) {

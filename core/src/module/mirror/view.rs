@@ -231,7 +231,7 @@ impl Mirror {
             dependencies: Vec::new(),
             witness_problem: None,
             address_answers: self.address_answers(),
-            is_prim_pending: self.search.requested.is_prim(),
+            is_prim_pending: self.is_prim_pending(),
             is_on_probation: self.is_on_probation,
             is_not_flushed: self.lineage().copy == CopyState::NotFlushed,
             impediment: self.impediment(now),
