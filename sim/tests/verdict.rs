@@ -396,12 +396,14 @@ fn a_mirror_is_no_better_protected_than_the_mirrors_that_it_needs() {
     assert_eq!(found([1, 0, 0], Some(Impediment::CannotGoOnAlone)), Protection::Protected);
 }
 
-/// Returns a pair with a process checker, whose interval makes a drill watch for 12 s.
-fn watched_pair() -> TestCluster {
-    let watched = "format = 1\nname = 'watched'\ntimeline = [{ at = '10s', end = true }]\n\
-        [[check]]\nkind = 'process'\nident = 'app'\nwhen = 'prim'\naction = 'restart'\n\
-        interval = '10s'\n[guard]\nretry = '5s'";
-    let parsed = Scenario::parse("watched", watched).expect("it is valid").plan.setup;
+/// Returns a pair with a checker whose interval makes a drill watch for 12 s.
+fn watched_pair(kind: &str) -> TestCluster {
+    let watched = format!(
+        "format = 1\nname = 'watched'\ntimeline = [{{ at = '10s', end = true }}]\n\
+        [[check]]\nkind = '{kind}'\nident = 'app'\nwhen = 'prim'\naction = 'restart'\n\
+        interval = '10s'\n[guard]\nretry = '5s'"
+    );
+    let parsed = Scenario::parse("watched", &watched).expect("it is valid").plan.setup;
     let (checks, restart_limit) = (parsed.checks, parsed.restart_limit);
     let setup = ClusterSetup { checks, restart_limit, ..mirror(Policy::Lease) };
     let mut pair = TestCluster::judged(setup, &[]);
@@ -412,7 +414,7 @@ fn watched_pair() -> TestCluster {
 #[test]
 fn an_early_death_is_remembered_until_a_start_on_that_node_has_lasted() {
     for (lasts_ms, expected) in [(800, Protection::Unprotected), (5_000, Protection::Protected)] {
-        let mut pair = watched_pair();
+        let mut pair = watched_pair("process");
         pair.play("order = 'a', do = 'swap'\nexpect = 'b PRIM Ready', within = '5s'");
         pair.run_ms(300);
         pair.play("check = 'b', of = 'proc.app', do = 'fails'");
@@ -426,7 +428,7 @@ fn an_early_death_is_remembered_until_a_start_on_that_node_has_lasted() {
 
 #[test]
 fn a_failed_drill_outlives_a_reboot_and_a_start_that_is_shorter_than_a_drill() {
-    let mut pair = watched_pair();
+    let mut pair = watched_pair("process");
     let verb = RestartLimitCommand::Increment { by: DRILL_DETECTOR.into() };
     pair.ask(B, Command::Loop { module: MODULE, verb });
     pair.run_ms(500);
@@ -443,7 +445,7 @@ fn a_failed_drill_outlives_a_reboot_and_a_start_that_is_shorter_than_a_drill() {
 
 #[test]
 fn an_application_that_never_appears_moves_unless_it_has_failed_on_the_other_node_too() {
-    let mut pair = watched_pair();
+    let mut pair = watched_pair("process");
     pair.play(
         "order = 'a', do = 'swap'
          expect = 'b PRIM Ready', within = '5s'
@@ -458,7 +460,7 @@ fn an_application_that_never_appears_moves_unless_it_has_failed_on_the_other_nod
 
 #[test]
 fn an_application_that_keeps_failing_is_named_before_a_stopped_secondary() {
-    let mut pair = watched_pair();
+    let mut pair = watched_pair("process");
     let verb = RestartLimitCommand::Increment { by: DRILL_DETECTOR.into() };
     pair.ask(B, Command::Loop { module: MODULE, verb });
     pair.play(
@@ -469,4 +471,19 @@ fn an_application_that_keeps_failing_is_named_before_a_stopped_secondary() {
          expect = 'a STOP NotReady', within = '5s'",
     );
     assert_verdict!(verdict(&pair, &[A, B]), Unprotected, Cause::CheckFails { .. });
+}
+
+#[test]
+fn a_rule_that_is_about_to_act_is_named_during_a_probation_too() {
+    let mut pair = watched_pair("tcp");
+    pair.play("power_cut = 'b'\nexpect = 'a ALONE Ready', within = '5s'");
+    let verb = RestartLimitCommand::Increment { by: DRILL_DETECTOR.into() };
+    pair.ask(A, Command::Loop { module: MODULE, verb });
+    pair.play("check = 'a', of = 'tcp.app', do = 'fails'");
+    let is_pending = (0..110).any(|_| {
+        pair.run_ms(100);
+        pair.status(A).checks.rule.is_some()
+    });
+    assert!(is_pending && pair.status(A).is_on_probation());
+    assert_verdict!(verdict(&pair, &[A]), Unprotected, Cause::CheckFails { .. });
 }

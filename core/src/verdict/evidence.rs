@@ -181,13 +181,15 @@ impl<'a> Member<'a> {
             let late = status.checks.late.iter().map(|it| format!("{it} has not appeared yet"));
             return Some(VerdictCause::CheckFails { node, resources: late.collect() });
         }
-        if status.is_on_probation() && status.phase == Phase::Ready {
-            let script = ScriptName::StartPrim.file_name().to_owned();
-            return Some(VerdictCause::StartFailed { node, script, did_not_last: true });
+        if let Some(rule) = &status.checks.rule
+            && rule.at.is_some()
+            && rule.action != RuleAction::Wakeup.word()
+        {
+            return Some(VerdictCause::CheckFails { node, resources: rule.resources.clone() });
         }
-        let rule = status.checks.rule.as_ref()?;
-        (rule.at.is_some() && rule.action != RuleAction::Wakeup.word())
-            .then(|| VerdictCause::CheckFails { node, resources: rule.resources.clone() })
+        let script = ScriptName::StartPrim.file_name().to_owned();
+        (status.is_on_probation() && status.phase == Phase::Ready)
+            .then_some(VerdictCause::StartFailed { node, script, did_not_last: true })
     }
 
     /// Returns the reason why this node is not doing its job.
