@@ -411,6 +411,11 @@ fn watched_pair(kind: &str) -> TestCluster {
     pair
 }
 
+fn report_failed_drill(pair: &mut TestCluster, host: HostId) {
+    let verb = RestartLimitCommand::Increment { by: DRILL_DETECTOR.into() };
+    pair.ask(host, Command::Loop { module: MODULE, verb });
+}
+
 #[test]
 fn an_early_death_is_remembered_until_a_start_on_that_node_has_lasted() {
     for (lasts_ms, expected) in [(800, Protection::Unprotected), (5_000, Protection::Protected)] {
@@ -429,8 +434,7 @@ fn an_early_death_is_remembered_until_a_start_on_that_node_has_lasted() {
 #[test]
 fn a_failed_drill_outlives_a_reboot_and_a_start_that_is_shorter_than_a_drill() {
     let mut pair = watched_pair("process");
-    let verb = RestartLimitCommand::Increment { by: DRILL_DETECTOR.into() };
-    pair.ask(B, Command::Loop { module: MODULE, verb });
+    report_failed_drill(&mut pair, B);
     pair.run_ms(500);
     pair.play("power_cut = 'b', back_after = '3s'");
     pair.run_ms(15_000);
@@ -461,8 +465,7 @@ fn an_application_that_never_appears_moves_unless_it_has_failed_on_the_other_nod
 #[test]
 fn an_application_that_keeps_failing_is_named_before_a_stopped_secondary() {
     let mut pair = watched_pair("process");
-    let verb = RestartLimitCommand::Increment { by: DRILL_DETECTOR.into() };
-    pair.ask(B, Command::Loop { module: MODULE, verb });
+    report_failed_drill(&mut pair, B);
     pair.play(
         "order = 'a', do = 'swap'
          expect = 'b PRIM Ready', within = '5s'
@@ -477,8 +480,7 @@ fn an_application_that_keeps_failing_is_named_before_a_stopped_secondary() {
 fn a_rule_that_is_about_to_act_is_named_during_a_probation_too() {
     let mut pair = watched_pair("tcp");
     pair.play("power_cut = 'b'\nexpect = 'a ALONE Ready', within = '5s'");
-    let verb = RestartLimitCommand::Increment { by: DRILL_DETECTOR.into() };
-    pair.ask(A, Command::Loop { module: MODULE, verb });
+    report_failed_drill(&mut pair, A);
     pair.play("check = 'a', of = 'tcp.app', do = 'fails'");
     let is_pending = (0..110).any(|_| {
         pair.run_ms(100);
