@@ -94,9 +94,13 @@ impl Mirror {
         }
         let offers_data =
             self.failback.is_some() && from == State::Wait && self.peer_is_available();
-        // The lease may have been wanted only to resynchronise a peer that has left since.
-        let obstacle = self.holding_rule().or_else(|| self.dependency.clone());
-        if let Some(reason) = obstacle.filter(|_| from == State::Wait && !offers_data) {
+        let obstacle = match from {
+            // A wait rule lets a secondary's request run, so that its address probes finish.
+            State::Second => self.runner.held.clone(),
+            // The lease may have been wanted only to resynchronise a peer that has left since.
+            _ => self.holding_rule().or_else(|| self.dependency.clone()),
+        };
+        if let Some(reason) = obstacle.filter(|_| !offers_data) {
             out.push(MirrorAction::Quorum(quorum::QuorumInput::Release));
             return self.give_up(now, from, reason, out);
         }
@@ -247,7 +251,11 @@ impl Mirror {
         if summary.serving {
             out.push(MirrorAction::Quorum(quorum::QuorumInput::Release));
             let usable = self.lineage().copy == CopyState::Consistent;
-            if from == State::Second && usable && by == Actor::NoHeartbeat {
+            if from == State::Second
+                && usable
+                && by == Actor::NoHeartbeat
+                && self.runner.held.is_none()
+            {
                 self.transition(
                     now,
                     MirrorMode::Secondary { data: super::FollowingProgress::Detached },

@@ -70,16 +70,12 @@ impl ModuleKind for Mirror {
 
     fn wait(&mut self, now: Instant, call: ModuleCall, out: &mut Out<MirrorAction>) {
         let reason = call.wait.unwrap_or(WaitReason::Transition);
-        let serves = matches!(
-            self.mode,
-            MirrorMode::Primary { .. }
-                | MirrorMode::Secondary {
-                    data: FollowingProgress::Following
-                        | FollowingProgress::Rejoining
-                        | FollowingProgress::Ready
-                        | FollowingProgress::Detached
-                }
-        );
+        let serves = match self.mode {
+            // The checks repeat their request if the rule still fires after the record's write.
+            MirrorMode::Secondary { data: FollowingProgress::Adopting } => return,
+            MirrorMode::Primary { .. } | MirrorMode::Secondary { .. } => true,
+            _ => false,
+        };
         self.runner.held = Some(reason.clone());
         if serves {
             self.notify(EventKind::ActionCalled { action: ModuleAction::Wait, by: call.by }, out);
