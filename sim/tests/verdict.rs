@@ -489,3 +489,33 @@ fn a_rule_that_is_about_to_act_is_named_during_a_probation_too() {
     assert!(is_pending && pair.status(A).is_on_probation());
     assert_verdict!(verdict(&pair, &[A]), Unprotected, Cause::CheckFails { .. });
 }
+
+#[test]
+fn a_start_whose_process_is_still_missing_is_remembered_after_a_power_cut() {
+    for (then, expected) in [("fails", Protection::Unprotected), ("works", Protection::Protected)] {
+        let mut pair = watched_pair("process");
+        pair.play(&format!(
+            "order = 'a', do = 'swap'
+             expect = 'b PRIM Ready', within = '5s'
+             check = 'b', of = 'proc.app', do = 'fails'
+             after = '4s', check = 'b', of = 'proc.app', do = '{then}'
+             after = '1s', power_cut = 'b', back_after = '10s'
+             expect = 'a PRIM Ready, b SECOND Ready', within = '30s'"
+        ));
+        pair.run_ms(3_000);
+        assert_eq!(verdict(&pair, &[A, B]).protection, expected);
+    }
+}
+
+#[test]
+fn a_process_that_stays_missing_is_named_before_a_dead_secondary() {
+    let mut pair = watched_pair("process");
+    pair.play(
+        "order = 'a', do = 'swap'
+         expect = 'b PRIM Ready', within = '5s'
+         check = 'b', of = 'proc.app', do = 'fails'
+         power_cut = 'a'",
+    );
+    pair.run_ms(4_000);
+    assert_verdict!(verdict(&pair, &[B]), Unprotected, Cause::CheckFails { .. });
+}

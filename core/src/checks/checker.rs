@@ -172,6 +172,14 @@ impl Checker {
         self.running.as_ref().is_some_and(|it| it.is_late)
     }
 
+    /// Returns whether a part of the application has been late for more than a moment.
+    pub(super) fn is_long_late(&self, now: Instant) -> bool {
+        let awaited_since = |it: &RunningChecker| it.late_until.before(self.settings.interval);
+        self.running
+            .as_ref()
+            .is_some_and(|it| it.is_late && now >= awaited_since(it) + FIRST_MOMENTS)
+    }
+
     pub fn switch(&mut self, now: Instant, on: bool, out: &mut Out<CheckerOutput>) {
         if on == self.runs() {
             return;

@@ -36,6 +36,10 @@ impl Checks {
         self.classes.prim && self.settings.proof_time().is_some_and(is_short)
     }
 
+    fn application_checkers(&self) -> impl Iterator<Item = &Checker> {
+        self.checkers.iter().filter(|it| it.settings().watches_application())
+    }
+
     fn application_works(&self) -> bool {
         let is_undecided = |(checker, place): (&Checker, &usize)| {
             let is_first = self.resources.state(*place) == ResourceState::Init;
@@ -49,6 +53,12 @@ impl Checks {
 
     /// This function is called after every input and every timeout.
     pub(super) fn watch_start(&mut self, now: Instant, out: &mut Out<ChecksOutput>) {
+        // A power cut may come before the checker gives up. A slow start clears itself at once.
+        let is_missing = self.application_checkers().any(|it| it.is_long_late(now));
+        if self.classes.prim && is_missing && !self.is_on_probation() {
+            self.begin_probation(Duration::ZERO);
+            self.persist(now, None, out);
+        }
         self.works_since = self.application_works().then(|| self.works_since.unwrap_or(now));
         self.has_worked = self.classes.prim && (self.has_worked || self.works_since.is_some());
         if self.probation_ends().is_some_and(|at| now >= at) {

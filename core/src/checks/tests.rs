@@ -212,11 +212,10 @@ fn a_process_that_is_late_to_appear_is_not_dead() {
     let mut checks = fresh(ProcessAction::Restart);
     feed(&mut checks, 0, primary());
     assert_eq!(write_of(&feed(&mut checks, 0, process_count(0))), None);
-    assert_eq!(write_of(&feed(&mut checks, 5, process_count(0))), None);
-    assert!(
-        write_of(&feed(&mut checks, 31, process_count(0))).is_some(),
-        "the process never appeared"
-    );
+    let mut failures =
+        |second| write_of(&feed(&mut checks, second, process_count(0))).map(|it| it.1);
+    assert_eq!(failures(5), Some(0), "only the unfinished start is stored");
+    assert_eq!(failures(31), Some(1), "the process never appeared");
 }
 
 #[test]

@@ -153,7 +153,7 @@ fn weakness(primary: &Member<'_>, other: &Member<'_>) -> Option<VerdictCause> {
     if let Some(cause) = found.into_iter().min_by_key(is_held).or_else(heard) {
         return Some(cause);
     }
-    // A failing application matters more than a missing secondary, but a slow first start does not.
+    // A failing application matters more than a missing secondary, except in its first moments.
     if primary.status().is_some_and(|it| {
         it.is_on_probation() || it.checks.restart_limit.count > 0 || it.checks.late.is_empty()
     }) && other.wait() != Some(&WaitReason::Diverged)
