@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use havre_core::{
     checks::DRILL_DETECTOR,
+    checks_record::MaintenanceSwitch,
     config::module::StartFailure,
     effect::{Command, RestartLimitCommand},
     status::{Impediment, NodeStatus, WaitReason},
@@ -518,4 +519,16 @@ fn a_process_that_stays_missing_is_named_before_a_dead_secondary() {
     );
     pair.run_ms(4_000);
     assert_verdict!(verdict(&pair, &[B]), Unprotected, Cause::CheckFails { .. });
+}
+
+#[test]
+fn a_start_proves_nothing_while_no_checker_watches_it() {
+    let mut pair = watched_pair("process");
+    report_failed_drill(&mut pair, A);
+    for on in [false, true] {
+        pair.ask(A, Command::Switch { module: MODULE, switch: MaintenanceSwitch::Errd, on });
+        pair.run_ms(15_000);
+        assert_eq!(pair.status(A).is_on_probation(), !on);
+        assert!(!pair.status(A).checks.is_unproven, "an evacuation would wait in vain");
+    }
 }

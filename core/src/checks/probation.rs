@@ -33,11 +33,17 @@ impl Checks {
     /// Returns whether the running application has yet to work for as long as a drill demands.
     pub(super) fn is_unproven(&self, now: Instant) -> bool {
         let is_short = |span| self.works_since.is_none_or(|since| now < since + span);
-        self.classes.prim && self.settings.proof_time().is_some_and(is_short)
+        let is_switched_off = self.is_unwatched() && !self.disk_stalls;
+        self.classes.prim && !is_switched_off && self.settings.proof_time().is_some_and(is_short)
     }
 
     fn application_checkers(&self) -> impl Iterator<Item = &Checker> {
         self.checkers.iter().filter(|it| it.settings().watches_application())
+    }
+
+    /// Returns whether the application has checkers, but none of them runs.
+    fn is_unwatched(&self) -> bool {
+        self.application_checkers().map(Checker::runs).max() == Some(false)
     }
 
     fn application_works(&self) -> bool {
@@ -48,6 +54,7 @@ impl Checks {
         self.classes.prim
             && !(self.disk_stalls || self.is_calling() || self.failover.is_about_to_act())
             && self.handlers.is_empty()
+            && !self.is_unwatched()
             && !self.checkers.iter().zip(&self.places).any(is_undecided)
     }
 
