@@ -193,6 +193,8 @@ pub struct Checks {
     works_since: Option<Instant>,
     /// Whether they have done so at any time since its start.
     has_worked: bool,
+    /// Whether they have done so for as long as a drill demands, and were then asked once more.
+    has_had_last_look: bool,
 }
 
 /// Says who set a resource (a checker, a rule or a user) and why.
@@ -244,6 +246,7 @@ impl Checks {
             disk_stalls: false,
             works_since: None,
             has_worked: false,
+            has_had_last_look: false,
         };
         checks.show_switches(now);
         checks
@@ -296,7 +299,7 @@ impl Checks {
             switches: self.record.switches,
             never_enabled: self.never_enabled(),
             late: late.map(|it| it.settings().resource.to_string()).collect(),
-            is_unproven: self.is_unproven(now),
+            is_unproven: self.is_unproven(),
         }
     }
 
@@ -576,7 +579,7 @@ impl Machine for Checks {
 
     fn deadline(&self) -> Option<Instant> {
         let record = earliest(self.rewrite_at, self.fulfilled.first().map(|it| it.until));
-        let record = earliest(record, self.probation_ends());
+        let record = earliest(record, self.start_deadline());
         let checkers = earliest(earliest_of(&self.checkers), record);
         earliest(earliest(checkers, self.failover.deadline()), self.restart_limit.deadline())
     }

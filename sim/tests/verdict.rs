@@ -532,3 +532,17 @@ fn a_start_proves_nothing_while_no_checker_watches_it() {
         assert!(!pair.status(A).checks.is_unproven, "an evacuation would wait in vain");
     }
 }
+
+#[test]
+fn an_application_that_dies_after_the_last_regular_probe_stays_unproven() {
+    for (then, is_unproven) in [("fails", true), ("works", false)] {
+        let mut pair = watched_pair("tcp");
+        pair.play(&format!(
+            "order = 'a', do = 'swap'
+             expect = 'b PRIM Ready', within = '5s'
+             after = '11s', check = 'b', of = 'tcp.app', do = '{then}'"
+        ));
+        let is_proven = |it: &TestCluster| !it.status(B).checks.is_unproven;
+        assert_eq!(pair.until(Duration::from_secs(2), is_proven), !is_unproven);
+    }
+}

@@ -93,7 +93,8 @@ impl NodeEvacuation {
             for (name, planned) in &plan.departures {
                 successors.extend(self.leave(&plan.before, name, planned).await?);
             }
-            for successor in &successors {
+            // One application may die while a later one is being watched.
+            for successor in successors.iter().chain(&successors) {
                 if let Err(failure) = self.await_proof(successor).await {
                     let all =
                         successors.iter().map(|it| it.status.name.as_str()).collect::<Vec<_>>();
@@ -189,7 +190,7 @@ impl NodeEvacuation {
     /// Waits until the checkers have seen the application work for as long as a drill demands.
     async fn await_proof(&self, Successor { node, status }: &Successor) -> Result<()> {
         let (name, other) = (&status.name, self.client.clone().on_node(node));
-        if status.checks.is_unproven {
+        if other.module_status(name).await?.checks.is_unproven {
             (self.report)(&format!("{name}: checking that it keeps running on {node}\n"))?;
         }
         let runs = |now: &ModuleStatus| {

@@ -109,6 +109,8 @@ struct RunningChecker {
     probe_follows_up: bool,
     /// Whether the last finding was a failure that counts as a slow start.
     is_late: bool,
+    /// Whether the proof of a start waits for the next finding.
+    is_confirming: bool,
     started_at: Instant,
     /// Whether the checker program has set its resource with `havre set -r`. If so, its exit status
     /// is ignored.
@@ -203,6 +205,7 @@ impl Checker {
             watch_follows_up: false,
             probe_follows_up: false,
             is_late: false,
+            is_confirming: false,
             started_at: now,
             resource_set: false,
             starts: 0,
@@ -282,6 +285,23 @@ impl Checker {
         }
     }
 
+    /// Asks for a new finding about the application. A watch needs none, and neither does a program
+    /// that keeps running, because they report each change themselves.
+    pub(super) fn confirm(&mut self, now: Instant) {
+        let polls = self.settings.watches_application() && !self.settings.watches;
+        let Some(running) = self.running.as_mut().filter(|_| polls) else { return };
+        match running.pending_probe {
+            None => (running.next, running.is_confirming) = (now, true),
+            Some(_) => {
+                running.is_confirming = self.settings.limit.is_some() && !running.resource_set
+            }
+        }
+    }
+
+    pub(super) fn is_confirming(&self) -> bool {
+        self.running.as_ref().is_some_and(|it| it.is_confirming)
+    }
+
     /// Handles the exit of a repair program. The checker probes immediately and gives the process
     /// one interval to appear, as it does after a start script.
     pub fn repaired(&mut self, now: Instant) {
@@ -297,7 +317,7 @@ impl Checker {
     /// exit status will be ignored.
     pub fn note_resource_set(&mut self) {
         if let Some(running) = self.running.as_mut() {
-            (running.resource_set, running.is_late) = (true, false);
+            (running.resource_set, running.is_late, running.is_confirming) = (true, false, false);
         }
     }
 
@@ -340,7 +360,7 @@ impl Checker {
     ) {
         let by = self.settings.by;
         let Some(running) = self.running.as_mut() else { return };
-        running.is_late = false;
+        (running.is_late, running.is_confirming) = (false, false);
         let (healthy, detail) = match finding {
             Finding::Up => (true, String::new()),
             Finding::Down(text) => (false, text.clone()),

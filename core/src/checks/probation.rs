@@ -6,7 +6,11 @@
 use std::time::Duration;
 
 use super::{Checks, ChecksOutput, checker::Checker};
-use crate::{machine::Out, resource::ResourceState, time::Instant};
+use crate::{
+    machine::{Out, earliest},
+    resource::ResourceState,
+    time::Instant,
+};
 
 /// If the application dies within this time, its start counts as failed.
 pub(super) const FIRST_MOMENTS: Duration = Duration::from_secs(2);
@@ -23,18 +27,30 @@ impl Checks {
     /// Demands that the application works for `span` from now on. The caller saves the record.
     pub(super) fn begin_probation(&mut self, span: Duration) {
         self.record.probation = self.record.probation.max(Some(span));
-        self.works_since = None;
+        (self.works_since, self.has_had_last_look) = (None, false);
     }
 
-    pub(super) fn probation_ends(&self) -> Option<Instant> {
-        Some(self.works_since? + self.record.probation?)
+    fn probation_ends(&self) -> Option<Instant> {
+        (!self.is_confirming()).then_some(self.works_since? + self.record.probation?)
+    }
+
+    /// Returns when the checkers look once more, because their last findings may be old by then.
+    fn last_look_at(&self) -> Option<Instant> {
+        Some(self.works_since.filter(|_| !self.has_had_last_look)? + self.settings.proof_time()?)
+    }
+
+    fn is_confirming(&self) -> bool {
+        self.checkers.iter().any(Checker::is_confirming)
+    }
+
+    pub(super) fn start_deadline(&self) -> Option<Instant> {
+        earliest(self.probation_ends(), self.last_look_at())
     }
 
     /// Returns whether the running application has yet to work for as long as a drill demands.
-    pub(super) fn is_unproven(&self, now: Instant) -> bool {
-        let is_short = |span| self.works_since.is_none_or(|since| now < since + span);
-        let is_switched_off = self.is_unwatched() && !self.disk_stalls;
-        self.classes.prim && !is_switched_off && self.settings.proof_time().is_some_and(is_short)
+    pub(super) fn is_unproven(&self) -> bool {
+        let is_watched = self.application_checkers().any(|it| it.runs() || self.disk_stalls);
+        self.classes.prim && is_watched && (!self.has_had_last_look || self.is_confirming())
     }
 
     fn application_checkers(&self) -> impl Iterator<Item = &Checker> {
@@ -68,6 +84,12 @@ impl Checks {
         }
         self.works_since = self.application_works().then(|| self.works_since.unwrap_or(now));
         self.has_worked = self.classes.prim && (self.has_worked || self.works_since.is_some());
+        self.has_had_last_look &= self.works_since.is_some();
+        if self.last_look_at().is_some_and(|at| now >= at) {
+            self.has_had_last_look = true;
+            self.checkers.iter_mut().for_each(|it| it.confirm(now));
+            self.send_due_probes(now, out);
+        }
         if self.probation_ends().is_some_and(|at| now >= at) {
             self.record.probation = None;
             self.persist(now, None, out);

@@ -45,7 +45,8 @@ impl RunningDrill<'_> {
         };
         let starts = self.status(node).await?.starts;
         let (mut missing, mut works_since) = (Vec::new(), None::<Instant>);
-        let limit = self.checker_limit(&checkers) + dwell;
+        let last_look = checkers.iter().filter_map(|it| it.limit).max().unwrap_or_default();
+        let limit = self.checker_limit(&checkers) + dwell + last_look;
         let mut has_died = false;
         let checked = self.watch(node, limit, |status| {
             let counts = status.checks.restart_limit.count;
@@ -71,7 +72,9 @@ impl RunningDrill<'_> {
             let works = checkers.iter().all(|it| state(it) == Some(ResourceState::Up));
             works_since = works.then(|| works_since.unwrap_or_else(Instant::now));
             worked_at = if works { Instant::now() } else { worked_at };
-            Ok(works_since.filter(|since| since.elapsed() > dwell).map(|_| StepEnd::Passed))
+            // A node of an earlier release never reports `is_unproven`.
+            let has_lasted = works_since.is_some_and(|since| since.elapsed() > dwell);
+            Ok((has_lasted && !status.checks.is_unproven).then_some(StepEnd::Passed))
         });
         let end = checked.await.and_then(|end| {
             let names = Vec::from_iter(checkers.iter().map(|it| it.resource.as_str())).join(", ");
