@@ -546,3 +546,14 @@ fn an_application_that_dies_after_the_last_regular_probe_stays_unproven() {
         assert_eq!(pair.until(Duration::from_secs(2), is_proven), !is_unproven);
     }
 }
+
+#[test]
+fn a_start_that_did_not_last_is_named_before_a_dead_secondary_until_one_has_lasted() {
+    let mut pair = watched_pair("process");
+    pair.play("power_cut = 'b'\nexpect = 'a ALONE Ready', within = '5s'");
+    report_failed_drill(&mut pair, A);
+    pair.run_ms(3_000);
+    assert_verdict!(verdict(&pair, &[A]), Unprotected, Cause::StartFailed { .. });
+    pair.run_ms(12_000);
+    assert_verdict!(verdict(&pair, &[A]), Unprotected, Cause::Silent { .. });
+}

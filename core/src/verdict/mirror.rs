@@ -153,11 +153,8 @@ fn weakness(primary: &Member<'_>, other: &Member<'_>) -> Option<VerdictCause> {
     if let Some(cause) = found.into_iter().min_by_key(is_held).or_else(heard) {
         return Some(cause);
     }
-    // A failing application matters more than a missing secondary, except in its first moments.
-    if primary.status().is_some_and(|it| {
-        it.is_on_probation() || it.checks.restart_limit.count > 0 || it.checks.late.is_empty()
-    }) && other.wait() != Some(&WaitReason::Diverged)
-        && let Some(cause @ VerdictCause::CheckFails { .. }) = primary.defect()
+    if other.wait() != Some(&WaitReason::Diverged)
+        && let Some(cause) = failing_application(primary)
     {
         return Some(cause);
     }
@@ -201,6 +198,18 @@ fn weakness(primary: &Member<'_>, other: &Member<'_>) -> Option<VerdictCause> {
         return Some(VerdictCause::FailoverOff { node });
     }
     primary.defect().or_else(|| other.defect())
+}
+
+/// Returns a failure of the application that matters more than a missing secondary. The first
+/// moments of a slow start do not.
+fn failing_application(primary: &Member<'_>) -> Option<VerdictCause> {
+    let status = primary.status()?;
+    let has_failed = status.is_on_probation() || status.checks.restart_limit.count > 0;
+    primary.defect().filter(|cause| match cause {
+        VerdictCause::CheckFails { .. } => has_failed || status.checks.late.is_empty(),
+        VerdictCause::StartFailed { did_not_last: true, .. } => status.checks.is_unproven,
+        _ => false,
+    })
 }
 
 /// Heartbeats report these problems even if the sender's own report is late or missing.
