@@ -557,3 +557,14 @@ fn a_start_that_did_not_last_is_named_before_a_dead_secondary_until_one_has_last
     pair.run_ms(12_000);
     assert_verdict!(verdict(&pair, &[A]), Unprotected, Cause::Silent { .. });
 }
+
+#[test]
+fn a_primary_that_has_said_nothing_since_its_stream_ended_does_not_count_as_running() {
+    let timeout = Duration::from_secs(8);
+    let mut pair = TestCluster::pair(ClusterSetup { timeout, ..mirror(Policy::Lease) });
+    let last = status_of(&pair, A);
+    pair.play("crash = 'a'\nexpect = 'b SECOND Transient', within = '1s'");
+    assert_verdict!(verdict(&pair, &[B]), Unknown, Cause::Overdue { .. });
+    let both = [(last, 60, 2), (status_of(&pair, B), 1, 0)];
+    assert_verdict!(judged(&both), Unknown, Cause::Overdue { .. });
+}

@@ -104,8 +104,20 @@ fn overdue(sender: &Member<'_>, listener: &Member<'_>) -> Option<VerdictCause> {
     })
 }
 
+/// Returns a cause if the replication stream has ended, and the primary has not reacted. A living
+/// primary reports ALONE at once.
+fn vanished(primary: &Member<'_>, secondary: &Member<'_>) -> Option<VerdictCause> {
+    let (report, timeout) = (secondary.report?, secondary.safeguards()?.timeout);
+    let is_detached = secondary.shown == Some((State::Second, Phase::Transient))
+        && matches!(report.module.reason, StateReason::Told(_))
+        && report.module.up_to_date
+        && report.module.peers.iter().all(|peer| peer.state == PRIMARY);
+    let has_reported = primary.report.is_some_and(|it| it.statement.age <= report.steady_for());
+    (is_detached && !has_reported).then(|| VerdictCause::Overdue { node: primary.name(), timeout })
+}
+
 fn running(primary: &Member<'_>, other: &Member<'_>) -> Verdict {
-    let missed = overdue(primary, other);
+    let missed = overdue(primary, other).or_else(|| vanished(primary, other));
     if let Some(cause @ VerdictCause::Overdue { .. }) = missed {
         return Verdict::new(Protection::Unknown, cause, &[]);
     }
