@@ -124,7 +124,7 @@ fn an_evacuation_fails_and_brings_back_an_application_that_dies_on_the_other_nod
         let own = place.join("data");
         let start = "#!/bin/sh\nsleep \"$(cat \"$SAFEVAR/life\")\" 0.0123 >/dev/null 2>&1 &\n";
         let mut module = mirror(&own.join("files"), &[("start_prim", start)]);
-        let checker = r#"<errd><proc name="sleep" argregex="0123" class="prim" action="stop"/>"#;
+        let checker = r#"<errd><proc name="sleep" argregex="0123" class="prim" action="restart"/>"#;
         module.name = "db".into();
         module.userconfig =
             module.userconfig.replace("</service>", &format!("{checker}</errd></service>"));
@@ -141,7 +141,8 @@ fn an_evacuation_fails_and_brings_back_an_application_that_dies_on_the_other_nod
     site.whole("db");
     let output = site.refused(0, "evacuate");
     assert!(output.contains("db has not kept running on node2"), "{output}");
-    site.reaches(0, "db", &[State::Alone]);
+    assert!(output.contains("db is switching back to node1"), "{output}");
+    site.reaches(0, "db", &[State::Prim]);
     assert!(site.status(1, "db").is_on_probation());
 }
 

@@ -37,6 +37,8 @@ const POLL: Duration = Duration::from_millis(100);
 /// If the node cannot be evacuated yet, keep trying for this long. A module may have only just
 /// started, and the nodes need a moment to learn each other's state.
 const SETTLING_LIMIT: Duration = Duration::from_secs(3);
+/// After a longer resync, the checkers and the restart limit bring a failing application back.
+const RESYNC_SECONDS: u64 = 60;
 /// The interval between two progress lines.
 const PROGRESS_PERIOD: Duration = Duration::from_secs(5);
 
@@ -99,7 +101,10 @@ impl NodeEvacuation {
                     let all =
                         successors.iter().map(|it| it.status.name.as_str()).collect::<Vec<_>>();
                     let advice = log_advice(&successor.node, &successor.status.name);
-                    bail!("{failure:#}{advice}{}", self.start_again(&plan.before, &all).await);
+                    let started = self.start_again(&plan.before, &all).await;
+                    let taken = self.take_back(&plan.before, successor).await;
+                    let taken = taken.unwrap_or_else(|why| format!("\n  {why:#}"));
+                    bail!("{failure:#}{advice}{started}{taken}");
                 }
             }
             let left = self.settled_survey().await?.departures()?;
@@ -185,6 +190,30 @@ impl NodeEvacuation {
             };
         }
         lines
+    }
+
+    /// Switches a failing application back as soon as the copies are in sync, so that it need not
+    /// use up its restarts first. A dependent follows the modules that it needs.
+    async fn take_back(&self, node: &NodeStatus, failed: &Successor) -> Result<String> {
+        let (name, other) = (&failed.status.name, self.client.clone().on_node(&failed.node));
+        let mut group = dependencies(node, name);
+        group.push(name);
+        let is_in_sync = |it: &ModuleStatus| has_reached(it, &[State::Prim]);
+        let has_left = |it: &ModuleStatus| !matches!(it.state, State::Prim | State::Alone);
+        let (seconds, mut lines) = (self.timeout_seconds.min(RESYNC_SECONDS), String::new());
+        for name in &group {
+            let last = self.watch(&other, name, seconds, |it| is_in_sync(it) || has_left(it));
+            if !is_in_sync(&last.await?) {
+                return Ok(lines);
+            }
+        }
+        for name in group.iter().filter(|it| dependencies(node, it).is_empty()) {
+            if has_reached(&self.client.module_status(name).await?, &[State::Second]) {
+                self.client.give(name, ModuleCommand::Swap, None).await?;
+                lines += &format!("\n  {name} is switching back to {}", node.name);
+            }
+        }
+        Ok(lines)
     }
 
     /// Waits until the checkers have seen the application work for as long as a drill demands.
