@@ -3,6 +3,7 @@
 //!
 //! Pages, the API, metrics and alarms all read this one value. [`watcher`] keeps it up to date.
 
+pub(crate) mod groups;
 pub(crate) mod sentences;
 
 use std::{sync::Arc, time::Instant};

@@ -81,12 +81,14 @@ fn a_maintenance_tool_sees_the_real_file_system_while_the_pair_runs() {
 fn dependent_mirrors() -> OperatedCluster {
     let mut site = OperatedCluster::build(|place| {
         let own = place.join("data");
-        let start = ("start_prim", "#!/bin/sh\n[ ! -e \"$SAFEVAR/broken\" ]\n");
-        let mut front = mirror(&own.join("front/files"), &[start]);
+        let start = "#!/bin/sh\n[ ! -e \"$SAFEVAR/broken\" ] || exit 1\n\
+                     sleep \"$(cat \"$SAFEVAR/life\" || echo 600)\" 0.0123 >/dev/null 2>&1 &\n";
+        let mut front = mirror(&own.join("front/files"), &[("start_prim", start)]);
         let retries = r#"<service onstartfailure="stop" maxloop_retry="5s""#;
         front.userconfig = front.userconfig.replace("<service", retries);
         front.name = "front".into();
-        let checker = r#"<check><module name="db"/></check></service>"#;
+        let checker = r#"<check><module name="db"/></check><errd polltimer="3">
+            <proc name="sleep" argregex="0123" class="prim" action="restart"/></errd></service>"#;
         front.userconfig = front.userconfig.replace("</service>", checker);
         two_nodes(&own, vec![mirror(&own.join("db/files"), &[]), front])
     });
@@ -115,6 +117,29 @@ fn a_failed_evacuation_brings_a_dependent_back_together_with_its_dependency() {
     let output = site.refused(0, "evacuate");
     assert!(output.contains("db was started on node1 again"), "{output}");
     site.reaches(0, "front", &[State::Alone, State::Prim]);
+}
+
+#[test]
+fn a_drill_moves_and_checks_a_dependent_together_with_its_dependency() {
+    need::root();
+    let site = dependent_mirrors();
+    let life = site.cluster.state_dir(1).join("life");
+    let await_protection = || {
+        for module in ["db", "front"] {
+            site.says(0, &format!("state -v -m {module}"), &["is protected"]);
+        }
+    };
+    fs::write(&life, "3").expect("writes");
+    await_protection();
+    let output = site.refused(0, "drill -m db --yes --no-verify");
+    assert!(output.contains("front, which moves with it, has not kept working"), "{output}");
+    site.reaches(0, "front", &[State::Prim]);
+    assert!(site.status(1, "front").is_on_probation());
+
+    fs::remove_file(life).expect("it exists");
+    site.says(0, "state -v -m front", &["after a start on node2"]);
+    site.does(0, "drill -m front --yes --no-verify");
+    await_protection();
 }
 
 #[test]

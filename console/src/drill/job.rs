@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     backup, card,
-    cluster_status::{ClusterStatus, sentences},
+    cluster_status::{ClusterStatus, groups, sentences},
     context::Console,
     settings::{claim::HeldClaims, refusal::SettingsRefusal},
     words::Language,
@@ -120,10 +120,15 @@ async fn prepare<'a>(
     name: &'a str,
     claims: &mut HeldClaims<'a>,
 ) -> Result<RunningDrill<'a>> {
-    if record::load(console, name).is_some_and(|drill| is_running(console, &drill)) {
+    let status = console.cluster_status();
+    let node =
+        status.node(console.own_name()).and_then(|it| it.current()).map(|it| &it.snapshot.node);
+    let moved = node.into_iter().flat_map(|it| groups::companions(it, name)).chain([name]);
+    if moved.filter_map(|it| record::load(console, it)).any(|drill| is_running(console, &drill)) {
         bail!(words::already_running(l));
     }
-    if let Some(why) = obstacle(&console.cluster_status(), l, name) {
+    let leaders = node.map(|it| groups::leaders(it, name)).unwrap_or_default();
+    if let Some(why) = [name].iter().chain(&leaders).find_map(|it| obstacle(&status, l, it)) {
         bail!(why);
     }
     let record = new_record(console, caller, name).context("the module has no two nodes")?;

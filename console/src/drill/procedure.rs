@@ -9,7 +9,6 @@ use std::{
 use anyhow::{Context, Result, bail, ensure};
 use havre_core::{
     checks::settings::PROOF_TIME_MAX,
-    config::module::DefaultPrimary,
     effect::ModuleCommand,
     status::{Arbiter, ModuleStatus, Phase, ReasonCode, State},
 };
@@ -37,6 +36,7 @@ use crate::{
 };
 
 mod checking;
+mod group;
 
 const POLL: Duration = Duration::from_millis(50);
 /// How long a stop, a start or a resync may take.
@@ -69,6 +69,8 @@ pub(super) struct RunningDrill<'a> {
     outage: Option<Duration>,
     /// The nodes on which the application has failed during this drill.
     failed_on: Vec<String>,
+    /// The other mirrors of the last switchover, as its target showed them beforehand.
+    companions: Vec<ModuleStatus>,
 }
 
 fn is_primary(status: &ModuleStatus) -> bool {
@@ -98,8 +100,18 @@ impl<'a> RunningDrill<'a> {
     ) -> Result<Self> {
         let module = console.cluster_status().module(name).and_then(|it| it.installed.clone());
         let module = module.context("the module is not configured on this node")?;
-        let (interrupted_at, outage, failed_on) = Default::default();
-        Ok(Self { console, caller, name, module, record, interrupted_at, outage, failed_on })
+        let (interrupted_at, outage, failed_on, companions) = Default::default();
+        Ok(Self {
+            console,
+            caller,
+            name,
+            module,
+            record,
+            interrupted_at,
+            outage,
+            failed_on,
+            companions,
+        })
     }
 
     /// Performs the pending steps, and stores the record after each.
@@ -267,6 +279,8 @@ impl<'a> RunningDrill<'a> {
     /// Waits until a node has started the application more than `starts` times.
     async fn await_start(&mut self, node: &str, starts: u64) -> Result<StepEnd> {
         let (mut has_begun, mut rests_since) = (false, None);
+        let (mut followed_since, handle_time) =
+            (None, self.module.config.checks.failover.handle_time);
         let began = self.client(node).log(Some(self.name), 1, true).await.ok();
         let began = began.and_then(|mut log| log.entries.pop()).map(|entry| entry.time);
         let started = self.watch(node, STEP_LIMIT, |status| {
@@ -277,11 +291,16 @@ impl<'a> RunningDrill<'a> {
                 is_new && status.failed_script.is_some() || has_begun && !is_primary(status);
             rests_since = rests_since.or(Some(Instant::now())).filter(|_| is_stopped(status));
             let has_stopped = rests_since.is_some_and(|since| since.elapsed() > REACTION);
+            // The switchover is over if the pair stays as it was, and no script runs anywhere.
+            let follows = status.state == State::Second && !self.is_any_module_changing();
+            followed_since = followed_since.or(Some(Instant::now())).filter(|_| follows);
+            let has_stayed =
+                followed_since.is_some_and(|it| it.elapsed() > handle_time + CHECKER_MARGIN);
             if status.starts > starts && serves(status) {
                 return Ok(Some(()));
             }
             ensure!(
-                !has_failed && !has_stopped,
+                !has_failed && !has_stopped && !has_stayed,
                 "the application did not start; {}",
                 trouble(node, status)
             );
@@ -297,6 +316,14 @@ impl<'a> RunningDrill<'a> {
         started.with_context(|| format!("the application has not started on {node} in 15 min"))?;
         self.end_interruption();
         Ok(StepEnd::Passed)
+    }
+
+    fn is_any_module_changing(&self) -> bool {
+        let cluster = self.console.cluster_status();
+        [&self.record.primary, &self.record.secondary].into_iter().any(|node| {
+            let mut all = cluster.modules.iter().filter_map(|it| cluster.status(node, &it.name));
+            all.any(|it| it.phase == Phase::Transient)
+        })
     }
 
     /// Returns the last lines that a node's scripts printed at or after the log time `since`.
@@ -315,14 +342,11 @@ impl<'a> RunningDrill<'a> {
 
     async fn switch(&mut self, from: &str, to: &str) -> Result<StepEnd> {
         self.await_protection().await?;
+        self.companions = self.companions_on(to).await?;
         let (starts, begun) = (self.status(to).await?.starts, Instant::now());
-        self.client(from).give(self.name, ModuleCommand::Swap, None).await?;
+        self.hand_over(from).await?;
         self.interrupted_at = Some(begun);
         self.await_start(to, starts).await
-    }
-
-    fn is_taken_back(&self) -> bool {
-        matches!(self.module.config.service.default_primary, DefaultPrimary::Node(_))
     }
 
     async fn switch_back(&mut self, from: &str, to: &str) -> Result<StepEnd> {
@@ -489,7 +513,10 @@ impl<'a> RunningDrill<'a> {
             if let Some((node, command)) = command
                 && commanded_at.is_none_or(|at| at.elapsed() > REACTION)
                 // A switchover is refused until the other node is in sync.
-                && self.client(node).give(self.name, command, None).await.is_ok()
+                && match command {
+                    ModuleCommand::Swap => self.hand_over(node).await.is_ok(),
+                    _ => self.client(node).give(self.name, command, None).await.is_ok(),
+                }
             {
                 commanded_at = Some(Instant::now());
                 if command == ModuleCommand::Swap {

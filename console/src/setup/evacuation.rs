@@ -27,9 +27,12 @@ use havre_core::{
 };
 use havre_runtime::api::client::AdminClient;
 
+use self::plan::EvacuationSurvey;
 pub use self::plan::{Departure, has_reached};
-use self::plan::{EvacuationSurvey, dependencies};
-use crate::routes::RouteTable;
+use crate::{
+    cluster_status::groups::{dependencies, leaders, with_needed_mirrors},
+    routes::RouteTable,
+};
 
 pub const DRAIN_SECONDS_DEFAULT: u64 = 60;
 pub const TIMEOUT_SECONDS_DEFAULT: u64 = 900;
@@ -196,18 +199,16 @@ impl NodeEvacuation {
     /// use up its restarts first. A dependent follows the modules that it needs.
     async fn take_back(&self, node: &NodeStatus, failed: &Successor) -> Result<String> {
         let (name, other) = (&failed.status.name, self.client.clone().on_node(&failed.node));
-        let mut group = dependencies(node, name);
-        group.push(name);
         let is_in_sync = |it: &ModuleStatus| has_reached(it, &[State::Prim]);
         let has_left = |it: &ModuleStatus| !matches!(it.state, State::Prim | State::Alone);
         let (seconds, mut lines) = (self.timeout_seconds.min(RESYNC_SECONDS), String::new());
-        for name in &group {
+        for name in with_needed_mirrors(node, name) {
             let last = self.watch(&other, name, seconds, |it| is_in_sync(it) || has_left(it));
             if !is_in_sync(&last.await?) {
                 return Ok(lines);
             }
         }
-        for name in group.iter().filter(|it| dependencies(node, it).is_empty()) {
+        for name in leaders(node, name) {
             if has_reached(&self.client.module_status(name).await?, &[State::Second]) {
                 self.client.give(name, ModuleCommand::Swap, None).await?;
                 lines += &format!("\n  {name} is switching back to {}", node.name);

@@ -24,21 +24,25 @@ impl RunningDrill<'_> {
         noticed + rules.period + rules.handle_time + CHECKER_MARGIN
     }
 
-    /// Names the dependents whose start has failed on `node`, since they pull this module back.
-    fn failed_dependents(&self, node: &str) -> String {
-        let cluster = self.console.cluster_status();
-        let modules = cluster.modules.iter().filter_map(|it| cluster.status(node, &it.name));
-        let failed = modules.filter(|module| {
-            let mut needed = module.safeguards.iter().flat_map(|it| &it.dependencies);
-            (module.failed_script.is_some() || module.is_on_probation())
-                && needed.any(|it| it == self.name)
-        });
-        failed.map(|it| it.name.clone() + ", which depends on it, did not start; ").collect()
+    /// Checks the application on a node, and the mirrors that have moved there with it.
+    pub(super) async fn checkers(&mut self, node: &str) -> Result<StepEnd> {
+        let companions = std::mem::take(&mut self.companions);
+        let own = self.own_checkers(node).await;
+        if let Err(failure) = &own {
+            // A failed dependent pulls this module back, so it may be the cause.
+            for before in &companions {
+                self.check_companion(node, before).await.with_context(|| format!("{failure:#}"))?;
+            }
+        } else if let Err(failure) = self.await_companions(node, &companions).await {
+            self.failed_on.push(node.to_owned());
+            return Err(failure);
+        }
+        own
     }
 
     /// Waits until every checker has seen the application work on a node, and until each has had
     /// time to look again. If that fails, the outage counts from when the application last worked.
-    pub(super) async fn checkers(&mut self, node: &str) -> Result<StepEnd> {
+    async fn own_checkers(&mut self, node: &str) -> Result<StepEnd> {
         let (checkers, mut worked_at) = (self.application_checkers(), Instant::now());
         let Some(dwell) = ChecksSettings::new(self.name, &self.module.config).proof_time() else {
             return Ok(StepEnd::NotTried(DrillOmission::NoChecker));
@@ -58,8 +62,7 @@ impl RunningDrill<'_> {
             let named = if missing.is_empty() { String::new() } else { missing.join(", ") + "; " };
             ensure!(
                 is_serving,
-                "the application has not kept working; {named}{}{}",
-                self.failed_dependents(node),
+                "the application has not kept working; {named}{}",
                 trouble(node, status)
             );
             let state = |checker: &CheckerSettings| {

@@ -3,11 +3,12 @@
 use std::fmt;
 
 use anyhow::{Context, Result, anyhow, ensure};
-use havre_core::{
-    status::{Arbiter, DrainState, MemberStanding, ModuleStatus, NodeStatus, Phase, State},
-    verdict::needed_modules,
+use havre_core::status::{
+    Arbiter, DrainState, MemberStanding, ModuleStatus, NodeStatus, Phase, State,
 };
 use thiserror::Error;
+
+use crate::cluster_status::groups::dependencies;
 
 /// Returns whether a module has settled in one of `states`.
 pub fn has_reached(module: &ModuleStatus, states: &[State]) -> bool {
@@ -17,14 +18,6 @@ pub fn has_reached(module: &ModuleStatus, states: &[State]) -> bool {
             State::Stop | State::Wait => module.phase == Phase::NotReady,
             _ => module.phase == Phase::Ready,
         }
-}
-
-/// Returns the modules that must run on `node` before the module `name` can.
-pub(super) fn dependencies<'a>(node: &'a NodeStatus, name: &'a str) -> Vec<&'a str> {
-    needed_modules(name, |dependent| {
-        let module = node.modules.iter().filter(move |it| it.name == dependent);
-        module.flat_map(|it| &it.safeguards).flat_map(|it| &it.dependencies)
-    })
 }
 
 /// The status of the node that is being evacuated, and the status of its peers.
