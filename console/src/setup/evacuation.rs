@@ -75,6 +75,10 @@ struct Successor {
     status: ModuleStatus,
 }
 
+const fn is_unchecked(module: &ModuleStatus) -> bool {
+    !(module.checks.switches.errd && module.checks.switches.checker)
+}
+
 fn log_advice(node: &str, module: &str) -> String {
     format!("\n  see why: havre -H {node} log -m {module}")
 }
@@ -167,6 +171,9 @@ impl NodeEvacuation {
         match self.await_takeover(to, name).await {
             Ok(status) => {
                 (self.report)(&format!("{name}: runs on {to}\n"))?;
+                if is_unchecked(&status) {
+                    (self.report)("  checkers are switched off there, so try the application\n")?;
+                }
                 Ok(Some(Successor { node: to.clone(), status }))
             }
             Err(failure) => {
@@ -235,7 +242,8 @@ impl NodeEvacuation {
         {
             other.report_failed_start(name).await.context(failure.clone())?;
         }
-        ensure!(runs(&last) && !last.checks.is_unproven, failure);
+        let is_in_doubt = last.checks.is_unproven || last.is_on_probation() && is_unchecked(&last);
+        ensure!(runs(&last) && !is_in_doubt, failure);
         Ok(())
     }
 
