@@ -18,6 +18,11 @@ use havre_runtime::{
     packages::InstalledModule,
 };
 
+/// Returns whether a maintenance switch has turned checkers of the module off.
+pub(crate) const fn is_unchecked(module: &ModuleStatus) -> bool {
+    !(module.checks.switches.errd && module.checks.switches.checker)
+}
+
 /// The cluster as this node knows it.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ClusterStatus {

@@ -140,6 +140,11 @@ fn a_drill_moves_and_checks_a_dependent_together_with_its_dependency() {
     site.says(0, "state -v -m front", &["after a start on node2"]);
     site.does(0, "drill -m front --yes --no-verify");
     await_protection();
+
+    site.commands(1, "stop -m front");
+    site.says(0, "state -v -m front", &["is stopped on node2"]);
+    let output = site.refused(0, "drill -m db --yes");
+    assert!(output.contains("front: A drill needs a protected application"), "{output}");
 }
 
 #[test]

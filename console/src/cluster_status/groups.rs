@@ -2,6 +2,8 @@
 
 use havre_core::{status::NodeStatus, verdict::needed_modules};
 
+use super::{ClusterStatus, ModuleOverview};
+
 /// Returns the modules that must run on `node` before the module `name` can.
 pub(crate) fn dependencies<'a>(node: &'a NodeStatus, name: &'a str) -> Vec<&'a str> {
     needed_modules(name, |dependent| {
@@ -27,9 +29,39 @@ pub(crate) fn leaders<'a>(node: &'a NodeStatus, name: &'a str) -> Vec<&'a str> {
     if mirrors.is_empty() { vec![name] } else { mirrors }
 }
 
-/// Returns the other mirrors that move whenever the mirror `name` is moved.
-pub(crate) fn companions<'a>(node: &'a NodeStatus, name: &'a str) -> Vec<&'a str> {
-    let moved = leaders(node, name);
-    let others = node.modules.iter().map(|it| it.name.as_str()).filter(|it| *it != name);
-    others.filter(|other| leaders(node, other).iter().any(|it| moved.contains(it))).collect()
+/// The mirrors that a switchover of one mirror involves.
+pub(crate) struct MirrorGroup {
+    /// See [`leaders`].
+    pub(crate) leaders: Vec<String>,
+    /// The other running mirrors that move with the leaders, or are leaders themselves.
+    pub(crate) companions: Vec<String>,
+}
+
+impl ClusterStatus {
+    /// Returns the group of a mirror as its primary knows it.
+    pub(crate) fn group(&self, name: &str) -> MirrorGroup {
+        let serving = |name: &str| self.module(name)?.verdict.serving.first();
+        let member = || self.module(name)?.members.first();
+        let Some(answer) = serving(name).or_else(member).and_then(|it| self.node(it)?.current())
+        else {
+            return MirrorGroup { leaders: vec![name.to_owned()], companions: Vec::new() };
+        };
+        let node = &answer.snapshot.node;
+        let moved = leaders(node, name);
+        let follows = |other: &&String| {
+            *other != name
+                && serving(other).is_some()
+                && leaders(node, other).iter().all(|it| moved.contains(it))
+        };
+        MirrorGroup {
+            companions: node.modules.iter().map(|it| &it.name).filter(follows).cloned().collect(),
+            leaders: moved.into_iter().map(str::to_owned).collect(),
+        }
+    }
+
+    /// A dependent also allows a drill if that drill could clear the verdict of its dependency.
+    pub(crate) fn allows_drill(&self, module: &ModuleOverview) -> bool {
+        let cause = module.verdict.dependency.as_ref().and_then(|it| self.module(it));
+        cause.unwrap_or(module).verdict.allows_drill()
+    }
 }

@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     backup, card,
-    cluster_status::{ClusterStatus, groups, sentences},
+    cluster_status::{ClusterStatus, is_unchecked, sentences},
     context::Console,
     settings::{claim::HeldClaims, refusal::SettingsRefusal},
     words::Language,
@@ -26,14 +26,17 @@ const RESUME_LIMIT_MS: u64 = 3_600_000;
 
 /// Returns why no drill of a module can begin now.
 pub(super) fn obstacle(status: &ClusterStatus, l: Language, name: &str) -> Option<String> {
+    let of_companion = |it: &String| Some(format!("{it}: {}", own_obstacle(status, l, it)?));
+    own_obstacle(status, l, name)
+        .or_else(|| status.group(name).companions.iter().find_map(of_companion))
+}
+
+fn own_obstacle(status: &ClusterStatus, l: Language, name: &str) -> Option<String> {
     let Some(module) = status.module(name) else { return Some(words::only_mirrors(l)) };
-    let is_paused = |node: &String| {
-        let switches = status.status(node, name).map(|it| it.checks.switches);
-        switches.is_some_and(|it| !it.errd || !it.checker)
-    };
+    let is_paused = |node: &String| status.status(node, name).is_some_and(is_unchecked);
     if !card::is_mirror(status, module) {
         Some(words::only_mirrors(l))
-    } else if !module.verdict.allows_drill() {
+    } else if !status.allows_drill(module) {
         Some(words::not_protected(l, sentences::of(l, status, module).cause))
     } else if module.installed.is_none() {
         Some(words::elsewhere(l, module.members.join(", ")))
@@ -121,14 +124,11 @@ async fn prepare<'a>(
     claims: &mut HeldClaims<'a>,
 ) -> Result<RunningDrill<'a>> {
     let status = console.cluster_status();
-    let node =
-        status.node(console.own_name()).and_then(|it| it.current()).map(|it| &it.snapshot.node);
-    let moved = node.into_iter().flat_map(|it| groups::companions(it, name)).chain([name]);
-    if moved.filter_map(|it| record::load(console, it)).any(|drill| is_running(console, &drill)) {
+    let moved = status.group(name).companions.into_iter().chain([name.to_owned()]);
+    if moved.filter_map(|it| record::load(console, &it)).any(|drill| is_running(console, &drill)) {
         bail!(words::already_running(l));
     }
-    let leaders = node.map(|it| groups::leaders(it, name)).unwrap_or_default();
-    if let Some(why) = [name].iter().chain(&leaders).find_map(|it| obstacle(&status, l, it)) {
+    if let Some(why) = obstacle(&status, l, name) {
         bail!(why);
     }
     let record = new_record(console, caller, name).context("the module has no two nodes")?;

@@ -8,7 +8,6 @@ use std::{
 
 use anyhow::{Context, Result, bail, ensure};
 use havre_core::{
-    checks::settings::PROOF_TIME_MAX,
     effect::ModuleCommand,
     status::{Arbiter, ModuleStatus, Phase, ReasonCode, State},
 };
@@ -30,7 +29,7 @@ use super::{
 use crate::{
     alarms::{self, api::AlarmTestResult},
     backup::{self, BackupJobStatus, BackupRequest, BackupTask},
-    cluster_status::sentences,
+    cluster_status::groups::MirrorGroup,
     context::Console,
     words::Language,
 };
@@ -69,7 +68,8 @@ pub(super) struct RunningDrill<'a> {
     outage: Option<Duration>,
     /// The nodes on which the application has failed during this drill.
     failed_on: Vec<String>,
-    /// The other mirrors of the last switchover, as its target showed them beforehand.
+    group: MirrorGroup,
+    /// The companions on the node that is checked next, as they were before the last interruption.
     companions: Vec<ModuleStatus>,
 }
 
@@ -110,6 +110,7 @@ impl<'a> RunningDrill<'a> {
             interrupted_at,
             outage,
             failed_on,
+            group: console.cluster_status().group(name),
             companions,
         })
     }
@@ -175,7 +176,11 @@ impl<'a> RunningDrill<'a> {
     }
 
     async fn status(&self, node: &str) -> Result<ModuleStatus> {
-        let status = self.client(node).module_status(self.name).await;
+        self.status_of(self.name, node).await
+    }
+
+    async fn status_of(&self, name: &str, node: &str) -> Result<ModuleStatus> {
+        let status = self.client(node).module_status(name).await;
         status.with_context(|| format!("{node} is not responding"))
     }
 
@@ -190,43 +195,26 @@ impl<'a> RunningDrill<'a> {
         &self,
         node: &str,
         limit: Duration,
+        check: impl FnMut(&ModuleStatus) -> Result<Option<T>>,
+    ) -> Result<Option<T>> {
+        self.watch_module(self.name, node, limit, check).await
+    }
+
+    async fn watch_module<T>(
+        &self,
+        name: &str,
+        node: &str,
+        limit: Duration,
         mut check: impl FnMut(&ModuleStatus) -> Result<Option<T>>,
     ) -> Result<Option<T>> {
         let begun = Instant::now();
         while begun.elapsed() < limit {
-            if let Some(found) = check(&self.status(node).await?)? {
+            if let Some(found) = check(&self.status_of(name, node).await?)? {
                 return Ok(Some(found));
             }
             sleep(POLL).await;
         }
         Ok(None)
-    }
-
-    /// Waits for the verdict "protected", apart from a failed start on the secondary. Gives up
-    /// early if nothing is about to change the verdict.
-    async fn await_protection(&self) -> Result<StepEnd> {
-        let (begun, mut busy_at) = (Instant::now(), Instant::now());
-        loop {
-            let (one, two) = (&self.record.primary, &self.record.secondary);
-            let pair = [self.status(one).await?, self.status(two).await?];
-            let cluster = self.console.cluster_status();
-            let module = cluster.module(self.name).context("the module was removed")?;
-            let is_whole = pair.iter().all(|it| it.phase == Phase::Ready)
-                && pair.iter().any(|it| it.state == State::Second);
-            if is_whole && module.verdict.allows_drill() {
-                return Ok(StepEnd::Passed);
-            }
-            let is_watched = |it: &ModuleStatus| it.is_on_probation() && it.checks.is_unproven;
-            let is_early = begun.elapsed() < PROOF_TIME_MAX;
-            if pair.iter().any(|it| it.phase == Phase::Transient || is_early && is_watched(it)) {
-                busy_at = Instant::now();
-            }
-            let rest = self.module.config.heart.timing.timeout * 2 + REACTION * 2;
-            if busy_at.elapsed() > rest || begun.elapsed() > STEP_LIMIT {
-                bail!("not protected: {}", sentences::of(Language::En, &cluster, module).cause);
-            }
-            sleep(POLL).await;
-        }
     }
 
     async fn verify(&self, primary: &str) -> Result<StepEnd> {
@@ -278,12 +266,18 @@ impl<'a> RunningDrill<'a> {
 
     /// Waits until a node has started the application more than `starts` times.
     async fn await_start(&mut self, node: &str, starts: u64) -> Result<StepEnd> {
+        self.await_start_of(self.name, node, starts).await?;
+        self.end_interruption();
+        Ok(StepEnd::Passed)
+    }
+
+    async fn await_start_of(&mut self, name: &str, node: &str, starts: u64) -> Result<()> {
         let (mut has_begun, mut rests_since) = (false, None);
         let (mut followed_since, handle_time) =
             (None, self.module.config.checks.failover.handle_time);
-        let began = self.client(node).log(Some(self.name), 1, true).await.ok();
+        let began = self.client(node).log(Some(name), 1, true).await.ok();
         let began = began.and_then(|mut log| log.entries.pop()).map(|entry| entry.time);
-        let started = self.watch(node, STEP_LIMIT, |status| {
+        let started = self.watch_module(name, node, STEP_LIMIT, |status| {
             has_begun |= is_primary(status);
             // A secondary keeps reporting an earlier failure.
             let is_new = status.state != State::Second;
@@ -309,13 +303,11 @@ impl<'a> RunningDrill<'a> {
         let started = match started.await {
             Err(error) => {
                 self.failed_on.push(node.to_owned());
-                bail!("{error:#}{}", self.script_output(node, began).await)
+                bail!("{error:#}{}", self.script_output(name, node, began).await)
             }
             Ok(started) => started,
         };
-        started.with_context(|| format!("the application has not started on {node} in 15 min"))?;
-        self.end_interruption();
-        Ok(StepEnd::Passed)
+        started.with_context(|| format!("the application has not started on {node} in 15 min"))
     }
 
     fn is_any_module_changing(&self) -> bool {
@@ -327,8 +319,8 @@ impl<'a> RunningDrill<'a> {
     }
 
     /// Returns the last lines that a node's scripts printed at or after the log time `since`.
-    async fn script_output(&self, node: &str, since: Option<String>) -> String {
-        let Ok(log) = self.client(node).log(Some(self.name), LOG_ENTRIES, true).await else {
+    async fn script_output(&self, name: &str, node: &str, since: Option<String>) -> String {
+        let Ok(log) = self.client(node).log(Some(name), LOG_ENTRIES, true).await else {
             return String::new();
         };
         let new =
@@ -342,10 +334,16 @@ impl<'a> RunningDrill<'a> {
 
     async fn switch(&mut self, from: &str, to: &str) -> Result<StepEnd> {
         self.await_protection().await?;
+        self.ensure_checked().await?;
         self.companions = self.companions_on(to).await?;
         let (starts, begun) = (self.status(to).await?.starts, Instant::now());
         self.hand_over(from).await?;
         self.interrupted_at = Some(begun);
+        let mut leaders = self.companions.clone();
+        leaders.retain(|it| self.group.leaders.contains(&it.name));
+        for ModuleStatus { name, starts, .. } in leaders {
+            self.await_start_of(&name, to, starts).await.context(name)?;
+        }
         self.await_start(to, starts).await
     }
 
@@ -372,6 +370,9 @@ impl<'a> RunningDrill<'a> {
     async fn kill(&mut self, primary: &str) -> Result<StepEnd> {
         let checkers = self.application_checkers();
         self.await_protection().await?;
+        self.ensure_checked().await?;
+        let here = self.companions_on(primary).await?;
+        let there = self.companions_on(&self.record.secondary).await?;
         let (before, begun) = (self.status(primary).await?, Instant::now());
         if checkers.is_empty() {
             return Ok(StepEnd::NotTried(DrillOmission::NoChecker));
@@ -389,6 +390,7 @@ impl<'a> RunningDrill<'a> {
             bail!("no checker restarted the killed application, so the drill did");
         }
         let serving = self.await_service().await?;
+        self.companions = if serving == primary { here } else { there };
         self.checkers(&serving).await?;
         // The drill's own fault must not bring a real one closer to the restart limit.
         self.client(primary).restart_limit(self.name, LoopCommand::ResetLoop, None).await?;

@@ -30,7 +30,10 @@ use havre_runtime::api::client::AdminClient;
 use self::plan::EvacuationSurvey;
 pub use self::plan::{Departure, has_reached};
 use crate::{
-    cluster_status::groups::{dependencies, leaders, with_needed_mirrors},
+    cluster_status::{
+        groups::{dependencies, leaders, with_needed_mirrors},
+        is_unchecked,
+    },
     routes::RouteTable,
 };
 
@@ -73,10 +76,6 @@ struct Successor {
     node: String,
     /// The module's status on that node when the application was left to it.
     status: ModuleStatus,
-}
-
-const fn is_unchecked(module: &ModuleStatus) -> bool {
-    !(module.checks.switches.errd && module.checks.switches.checker)
 }
 
 fn log_advice(node: &str, module: &str) -> String {

@@ -9,6 +9,7 @@ use havre_core::{
 };
 
 use super::{CHECKER_MARGIN, DrillOmission, RunningDrill, StepEnd, serves, trouble};
+use crate::cluster_status::is_unchecked;
 
 impl RunningDrill<'_> {
     /// Returns the checkers that watch the application on the primary.
@@ -53,6 +54,7 @@ impl RunningDrill<'_> {
         let limit = self.checker_limit(&checkers) + dwell + last_look;
         let mut has_died = false;
         let checked = self.watch(node, limit, |status| {
+            ensure!(!is_unchecked(status), "the checks are switched off");
             let counts = status.checks.restart_limit.count;
             if !serves(status) && self.is_taken_back() && counts == 0 && missing.is_empty() {
                 return Ok(Some(StepEnd::NotTried(DrillOmission::TakenBack)));

@@ -4,6 +4,7 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, bail, ensure};
 use havre_core::{
+    checks::settings::PROOF_TIME_MAX,
     config::module::DefaultPrimary,
     effect::ModuleCommand,
     status::{ModuleStatus, Phase, State},
@@ -11,47 +12,95 @@ use havre_core::{
 use tokio::time::sleep;
 
 use super::{
-    CHECKER_MARGIN, POLL, RunningDrill, STEP_LIMIT, is_primary, is_stopped, serves, trouble,
+    CHECKER_MARGIN, POLL, REACTION, RunningDrill, STEP_LIMIT, StepEnd, is_primary, is_stopped,
+    serves, trouble,
 };
-use crate::cluster_status::groups::{companions, leaders};
+use crate::{
+    cluster_status::{is_unchecked, sentences},
+    words::Language,
+};
 
 impl RunningDrill<'_> {
-    /// Requests the switchovers that move the application off a node.
-    pub(super) async fn hand_over(&self, from: &str) -> Result<()> {
-        let (client, mut has_asked) = (self.client(from), false);
-        let node = client.status().await?.node;
-        for name in leaders(&node, self.name) {
-            // On a secondary, the same command would fetch the application back.
-            if node.modules.iter().any(|it| it.name == name && is_primary(it)) {
-                client.give(name, ModuleCommand::Swap, None).await?;
-                has_asked = true;
+    fn names(&self) -> impl Iterator<Item = &str> {
+        [self.name].into_iter().chain(self.group.companions.iter().map(String::as_str))
+    }
+
+    /// Waits until the whole group is protected, apart from a failed start on the secondary. Gives
+    /// up early if nothing is about to change the verdict.
+    pub(super) async fn await_protection(&self) -> Result<StepEnd> {
+        let (begun, mut busy_at) = (Instant::now(), Instant::now());
+        loop {
+            let (mut weakness, is_early) = (None, begun.elapsed() < PROOF_TIME_MAX);
+            for name in self.names() {
+                let pair = self.pair(name).await?;
+                let cluster = self.console.cluster_status();
+                let module = cluster.module(name).context("the module was removed")?;
+                let is_whole = pair.iter().all(|it| it.phase == Phase::Ready)
+                    && pair.iter().any(|it| it.state == State::Second);
+                if weakness.is_none() && !(is_whole && cluster.allows_drill(module)) {
+                    weakness = Some((name, sentences::of(Language::En, &cluster, module).cause));
+                }
+                let is_watched = |it: &ModuleStatus| {
+                    it.is_on_probation() && it.checks.is_unproven
+                        || it.checks.rule.as_ref().is_some_and(|rule| rule.at.is_some())
+                };
+                if pair.iter().any(|it| it.phase == Phase::Transient || is_early && is_watched(it))
+                {
+                    busy_at = Instant::now();
+                }
             }
+            let Some((name, cause)) = weakness else { return Ok(StepEnd::Passed) };
+            let rest = self.module.config.heart.timing.timeout * 2 + REACTION * 2;
+            if busy_at.elapsed() > rest || begun.elapsed() > STEP_LIMIT {
+                bail!("{name} is not protected: {cause}");
+            }
+            sleep(POLL).await;
         }
-        ensure!(has_asked, "{from} is no longer primary");
+    }
+
+    async fn pair(&self, name: &str) -> Result<[ModuleStatus; 2]> {
+        let (one, two) = (&self.record.primary, &self.record.secondary);
+        Ok([self.status_of(name, one).await?, self.status_of(name, two).await?])
+    }
+
+    /// Asks the nodes themselves, because a maintenance may have begun since the drill's approval.
+    pub(super) async fn ensure_checked(&self) -> Result<()> {
+        for name in self.names() {
+            let is_off = self.pair(name).await?.iter().any(is_unchecked);
+            ensure!(!is_off, "the checks of {name} are switched off");
+        }
+        Ok(())
+    }
+
+    /// Requests the switchovers that move the application off a node. A dependent gets a command of
+    /// its own only if its leaders have left without it.
+    pub(super) async fn hand_over(&self, from: &str) -> Result<()> {
+        let client = self.client(from);
+        let mut modules = client.status().await?.node.modules;
+        // On a secondary, the same command would fetch the application back.
+        modules.retain(is_primary);
+        let leads = |it: &ModuleStatus| self.group.leaders.contains(&it.name);
+        let has_leader = modules.iter().any(leads);
+        modules.retain(|it| if has_leader { leads(it) } else { it.name == self.name });
+        ensure!(!modules.is_empty(), "{from} is no longer primary");
+        for module in modules {
+            client.give(&module.name, ModuleCommand::Swap, None).await?;
+        }
         Ok(())
     }
 
     /// Returns whether `defaultprim` undoes a switchover by itself.
     pub(super) fn is_taken_back(&self) -> bool {
         let cluster = self.console.cluster_status();
-        let node = cluster.node(self.console.own_name()).and_then(|it| it.current());
-        let names = node.map_or(vec![self.name], |it| leaders(&it.snapshot.node, self.name));
-        let mut modules = names.iter().filter_map(|it| cluster.module(it)?.installed.as_ref());
+        let mut modules =
+            self.group.leaders.iter().filter_map(|it| cluster.module(it)?.installed.as_ref());
         modules.any(|it| matches!(it.config.service.default_primary, DefaultPrimary::Node(_)))
     }
 
-    /// Returns the statuses of the mirrors that are ready to move to a node with the application.
-    pub(super) async fn companions_on(&self, to: &str) -> Result<Vec<ModuleStatus>> {
-        let node = self.client(to).status().await?.node;
-        let moved = leaders(&node, self.name);
-        let mut names = companions(&node, self.name);
-        names.retain(|name| leaders(&node, name).iter().all(|it| moved.contains(it)));
-        let follows = |it: &&ModuleStatus| {
-            names.contains(&it.name.as_str())
-                && it.state == State::Second
-                && it.safeguards.as_ref().is_some_and(|it| it.failover)
-        };
-        Ok(node.modules.iter().filter(follows).cloned().collect())
+    pub(super) async fn companions_on(&self, node: &str) -> Result<Vec<ModuleStatus>> {
+        let mut modules = self.client(node).status().await?.node.modules;
+        modules.retain(|it| self.group.companions.contains(&it.name));
+        Ok(modules)
     }
 
     /// Returns a companion's status. Fails, and tells the node, if it has failed since `before`.
@@ -67,6 +116,7 @@ impl RunningDrill<'_> {
             client.report_failed_start(name).await.context(failure.clone())?;
             bail!("{failure} on {node}");
         }
+        ensure!(!is_unchecked(&now), "the checks of {name} are switched off");
         let has_failed = is_stopped(&now) || is_primary(&now) && now.failed_script.is_some();
         ensure!(!has_failed, "{failure}; {}", trouble(node, &now));
         Ok(now)
