@@ -23,6 +23,7 @@ use anyhow::{Context, Result, bail, ensure};
 use havre_core::{
     checks::settings::PROOF_TIME_MAX,
     effect::ModuleCommand,
+    resource::{ResourceState, ResourceStatus},
     status::{DrainState, ModuleStatus, NodeStatus, State},
 };
 use havre_runtime::api::client::AdminClient;
@@ -76,6 +77,12 @@ struct Successor {
     node: String,
     /// The module's status on that node when the application was left to it.
     status: ModuleStatus,
+}
+
+/// Returns whether a checker was stopped while it was reporting a failure.
+fn was_last_down(resource: &ResourceStatus) -> bool {
+    let states = resource.history.iter().rev().map(|it| it.state);
+    states.take(2).eq([ResourceState::Init, ResourceState::Down])
 }
 
 fn log_advice(node: &str, module: &str) -> String {
@@ -214,7 +221,14 @@ impl NodeEvacuation {
                 return Ok(lines);
             }
         }
-        for name in leaders(node, name) {
+        let mut moved = leaders(node, name);
+        // Without its checkers, a dependent does not notice that its leaders have left.
+        if !moved.contains(&name.as_str())
+            && !other.module_status(name).await?.checks.switches.checker
+        {
+            moved.push(name);
+        }
+        for name in moved {
             if has_reached(&self.client.module_status(name).await?, &[State::Second]) {
                 self.client.give(name, ModuleCommand::Swap, None).await?;
                 lines += &format!("\n  {name} is switching back to {}", node.name);
@@ -241,7 +255,9 @@ impl NodeEvacuation {
         {
             other.report_failed_start(name).await.context(failure.clone())?;
         }
-        let is_in_doubt = last.checks.is_unproven || last.is_on_probation() && is_unchecked(&last);
+        let is_silenced = !is_unchecked(status) && last.checks.resources.iter().any(was_last_down);
+        let is_in_doubt = last.checks.is_unproven
+            || is_unchecked(&last) && (last.is_on_probation() || is_silenced);
         ensure!(runs(&last) && !is_in_doubt, failure);
         Ok(())
     }
