@@ -9,6 +9,7 @@ pub(crate) mod sentences;
 use std::{sync::Arc, time::Instant};
 
 use havre_core::{
+    resource::ResourceState,
     restoration::admission::RestoreState,
     status::ModuleStatus,
     verdict::{Protection, Responsible, Verdict, VerdictAdvice},
@@ -21,6 +22,15 @@ use havre_runtime::{
 /// Returns whether a maintenance switch has turned checkers of the module off.
 pub(crate) const fn is_unchecked(module: &ModuleStatus) -> bool {
     !(module.checks.switches.errd && module.checks.switches.checker)
+}
+
+/// Returns whether a checker was switched off while it was reporting a failure.
+pub(crate) fn has_silenced_failure(module: &ModuleStatus) -> bool {
+    is_unchecked(module)
+        && module.checks.resources.iter().any(|resource| {
+            let states = resource.history.iter().rev().map(|it| it.state);
+            states.take(2).eq([ResourceState::Init, ResourceState::Down])
+        })
 }
 
 /// The cluster as this node knows it.

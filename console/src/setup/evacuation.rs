@@ -23,7 +23,6 @@ use anyhow::{Context, Result, bail, ensure};
 use havre_core::{
     checks::settings::PROOF_TIME_MAX,
     effect::ModuleCommand,
-    resource::{ResourceState, ResourceStatus},
     status::{DrainState, ModuleStatus, NodeStatus, State},
 };
 use havre_runtime::api::client::AdminClient;
@@ -33,7 +32,7 @@ pub use self::plan::{Departure, has_reached};
 use crate::{
     cluster_status::{
         groups::{dependencies, leaders, with_needed_mirrors},
-        is_unchecked,
+        has_silenced_failure, is_unchecked,
     },
     routes::RouteTable,
 };
@@ -77,12 +76,6 @@ struct Successor {
     node: String,
     /// The module's status on that node when the application was left to it.
     status: ModuleStatus,
-}
-
-/// Returns whether a checker was stopped while it was reporting a failure.
-fn was_last_down(resource: &ResourceStatus) -> bool {
-    let states = resource.history.iter().rev().map(|it| it.state);
-    states.take(2).eq([ResourceState::Init, ResourceState::Down])
 }
 
 fn log_advice(node: &str, module: &str) -> String {
@@ -250,14 +243,15 @@ impl NodeEvacuation {
         let seconds = self.timeout_seconds.saturating_add(PROOF_TIME_MAX.as_secs());
         let last = self.watch(&other, name, seconds, is_decided).await?;
         let failure = format!("{name} has not kept running on {node}");
-        if last.starts > status.starts
+        let is_silenced = !is_unchecked(status) && has_silenced_failure(&last);
+        if is_silenced
+            || last.starts > status.starts
             || last.checks.restart_limit.count > status.checks.restart_limit.count
         {
             other.report_failed_start(name).await.context(failure.clone())?;
         }
-        let is_silenced = !is_unchecked(status) && last.checks.resources.iter().any(was_last_down);
-        let is_in_doubt = last.checks.is_unproven
-            || is_unchecked(&last) && (last.is_on_probation() || is_silenced);
+        let is_in_doubt =
+            last.checks.is_unproven || is_silenced || is_unchecked(&last) && last.is_on_probation();
         ensure!(runs(&last) && !is_in_doubt, failure);
         Ok(())
     }

@@ -16,7 +16,7 @@ use super::{
     serves, trouble,
 };
 use crate::{
-    cluster_status::{is_unchecked, sentences},
+    cluster_status::{has_silenced_failure, is_unchecked, sentences},
     words::Language,
 };
 
@@ -112,7 +112,9 @@ impl RunningDrill<'_> {
         let (name, client) = (&before.name, self.client(node));
         let now = client.module_status(name).await?;
         let failure = format!("{name}, which moves with it, has not kept working");
-        if now.checks.restart_limit.count > before.checks.restart_limit.count {
+        if now.checks.restart_limit.count > before.checks.restart_limit.count
+            || has_silenced_failure(&now)
+        {
             client.report_failed_start(name).await.context(failure.clone())?;
             bail!("{failure} on {node}");
         }
