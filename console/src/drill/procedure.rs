@@ -502,6 +502,9 @@ impl<'a> RunningDrill<'a> {
             if is_in_service {
                 self.end_interruption();
                 if command.is_none() {
+                    for (node, _) in all().filter(|(_, it)| !is_primary(it)) {
+                        self.fetch_unchecked(node).await?;
+                    }
                     return self.await_protection().await;
                 }
             }

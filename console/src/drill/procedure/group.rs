@@ -89,6 +89,17 @@ impl RunningDrill<'_> {
         Ok(())
     }
 
+    /// Fetches the companions that cannot follow the application, because their checkers are off.
+    pub(super) async fn fetch_unchecked(&self, from: &str) -> Result<()> {
+        for it in self.companions_on(from).await? {
+            let follows = it.checks.switches.checker || self.group.leaders.contains(&it.name);
+            if it.state == State::Prim && !follows {
+                self.client(from).give(&it.name, ModuleCommand::Swap, None).await?;
+            }
+        }
+        Ok(())
+    }
+
     /// Returns whether `defaultprim` undoes a switchover by itself.
     pub(super) fn is_taken_back(&self) -> bool {
         let cluster = self.console.cluster_status();
