@@ -477,6 +477,10 @@ impl<'a> RunningDrill<'a> {
     /// Puts the application into service on a node where it works, and the other node into sync.
     async fn restore(&mut self) -> Result<StepEnd> {
         let nodes = [self.record.primary.clone(), self.record.secondary.clone()];
+        // After a restart of this daemon, only the other node remembers what has failed.
+        if self.failed_on.is_empty() && self.is_failing_on(&nodes[1]).await {
+            self.failed_on.push(nodes[1].clone());
+        }
         let (begun, mut commanded_at) = (Instant::now(), None::<Instant>);
         loop {
             // A node that is not responding is left to Havre's failover.

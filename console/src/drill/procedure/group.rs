@@ -89,6 +89,15 @@ impl RunningDrill<'_> {
         Ok(())
     }
 
+    /// Returns whether a mirror of the group is primary on a node where its start has not lasted.
+    pub(super) async fn is_failing_on(&self, node: &str) -> bool {
+        self.client(node).status().await.is_ok_and(|snapshot| {
+            let all = snapshot.node.modules.iter();
+            let mut group = all.filter(|it| self.names().any(|name| name == it.name));
+            group.any(|it| is_primary(it) && it.is_on_probation())
+        })
+    }
+
     /// Fetches the companions that cannot follow the application, because their checkers are off.
     pub(super) async fn fetch_unchecked(&self, from: &str) -> Result<()> {
         for it in self.companions_on(from).await? {
