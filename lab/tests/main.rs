@@ -39,6 +39,7 @@ mod faults_clones;
 mod faults_disks;
 mod faults_farm;
 mod faults_pair;
+mod faults_planned_work;
 mod faults_quarantine;
 mod faults_verification;
 mod faults_wire;

@@ -1,0 +1,79 @@
+//! Tests evacuations and drills during which the application fails on the other node.
+
+use std::fs;
+
+use havre_core::status::State;
+
+use crate::{
+    fault_support::{mirror, two_nodes},
+    faults_disks::dependent_mirrors,
+    need,
+    site::OperatedCluster,
+};
+
+#[test]
+fn a_failed_evacuation_brings_a_dependent_back_together_with_its_dependency() {
+    need::root();
+    let site = dependent_mirrors();
+    fs::write(site.cluster.state_dir(1).join("broken"), "").expect("writes");
+    let output = site.refused(0, "evacuate");
+    assert!(output.contains("db was started on node1 again"), "{output}");
+    site.reaches(0, "front", &[State::Alone, State::Prim]);
+}
+
+#[test]
+fn a_drill_moves_and_checks_a_dependent_together_with_its_dependency() {
+    need::root();
+    let site = dependent_mirrors();
+    let life = site.cluster.state_dir(1).join("life");
+    let await_protection = || {
+        for module in ["db", "front"] {
+            site.says(0, &format!("state -v -m {module}"), &["is protected"]);
+        }
+    };
+    fs::write(&life, "3").expect("writes");
+    await_protection();
+    let output = site.refused(0, "drill -m db --yes --no-verify");
+    assert!(output.contains("front, which moves with it, has not kept working"), "{output}");
+    site.reaches(0, "front", &[State::Prim]);
+    assert!(site.status(1, "front").is_on_probation());
+
+    fs::remove_file(life).expect("it exists");
+    site.says(0, "state -v -m front", &["after a start on node2"]);
+    site.does(0, "drill -m front --yes --no-verify");
+    await_protection();
+
+    site.commands(1, "stop -m front");
+    site.says(0, "state -v -m front", &["is stopped on node2"]);
+    let output = site.refused(0, "drill -m db --yes");
+    assert!(output.contains("front: A drill needs a protected application"), "{output}");
+}
+
+#[test]
+fn an_evacuation_fails_and_brings_back_an_application_that_dies_on_the_other_node() {
+    need::root();
+    let mut site = OperatedCluster::build(|place| {
+        let own = place.join("data");
+        let start = "#!/bin/sh\nsleep \"$(cat \"$SAFEVAR/life\")\" 0.0123 >/dev/null 2>&1 &\n";
+        let mut module = mirror(&own.join("files"), &[("start_prim", start)]);
+        let checker = r#"<errd><proc name="sleep" argregex="0123" class="prim" action="restart"/>"#;
+        module.name = "db".into();
+        module.userconfig =
+            module.userconfig.replace("</service>", &format!("{checker}</errd></service>"));
+        two_nodes(&own, vec![module])
+    });
+    for (node, seconds) in [(0, "600"), (1, "3")] {
+        fs::write(site.cluster.state_dir(node).join("life"), seconds).expect("writes");
+        site.shell(node, &format!("mkdir -p {}", site.path("data/files").display()));
+        site.start(node);
+    }
+    site.commands(0, "prim -m db");
+    site.reaches(0, "db", &[State::Alone]);
+    site.commands(1, "second -m db");
+    site.whole("db");
+    let output = site.refused(0, "evacuate");
+    assert!(output.contains("db has not kept running on node2"), "{output}");
+    assert!(output.contains("db is switching back to node1"), "{output}");
+    site.reaches(0, "db", &[State::Prim]);
+    assert!(site.status(1, "db").is_on_probation());
+}
