@@ -46,6 +46,7 @@ use crate::{
 use self::{
     checker::{Checker, RunningClasses, earliest_of},
     failover::{FailoverMachine, FailoverOutput, ModuleActivity},
+    probation::StartProgress,
     repair::{Detection, FailureOrigin, RepeatedRepairs},
     restart_limit::{RestartLimit, RetryStage},
     settings::ChecksSettings,
@@ -191,10 +192,9 @@ pub struct Checks {
     disk_stalls: bool,
     /// Since when the checkers have found the application working without a break.
     works_since: Option<Instant>,
-    /// Whether they have done so at any time since its start.
-    has_worked: bool,
     /// Whether they have done so for as long as a drill demands, and were then asked once more.
     has_had_last_look: bool,
+    start: StartProgress,
 }
 
 /// Says who set a resource (a checker, a rule or a user) and why.
@@ -245,8 +245,8 @@ impl Checks {
             refused: RefusedRepairs::default(),
             disk_stalls: false,
             works_since: None,
-            has_worked: false,
             has_had_last_look: false,
+            start: StartProgress::Unseen,
         };
         checks.show_switches(now);
         checks

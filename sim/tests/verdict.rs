@@ -568,3 +568,22 @@ fn a_primary_that_has_said_nothing_since_its_stream_ended_does_not_count_as_runn
     let both = [(last, 60, 2), (status_of(&pair, B), 1, 0)];
     assert_verdict!(judged(&both), Unknown, Cause::Overdue { .. });
 }
+
+#[test]
+fn a_death_before_the_start_is_proved_outlives_a_power_cut_that_precedes_the_repair() {
+    for (lasts, expected) in [("4s", Protection::Unprotected), ("15s", Protection::Protected)] {
+        let mut pair = watched_pair("tcp");
+        pair.play(&format!(
+            "order = 'a', do = 'swap'
+             expect = 'b PRIM Ready', within = '5s'
+             after = '{lasts}', check = 'b', of = 'tcp.app', do = 'fails'"
+        ));
+        assert!(pair.until(Duration::from_secs(11), |it| it.status(B).checks.rule.is_some()));
+        pair.play(
+            "after = '100ms', power_cut = 'b', back_after = '10s'
+             expect = 'a PRIM Ready, b SECOND Ready', within = '30s'",
+        );
+        pair.run_ms(3_000);
+        assert_eq!(verdict(&pair, &[A, B]).protection, expected);
+    }
+}

@@ -231,8 +231,8 @@ impl FailoverMachine {
         }
     }
 
-    pub const fn is_about_to_act(&self) -> bool {
-        self.candidate.is_some()
+    pub fn pending_action(&self) -> Option<RuleAction> {
+        self.candidate.as_ref().map(|it| it.verdict.action)
     }
 }
 

@@ -9,6 +9,7 @@ use super::{Checks, ChecksOutput, checker::Checker};
 use crate::{
     machine::{Out, earliest},
     resource::ResourceState,
+    rules::RuleAction,
     time::Instant,
 };
 
@@ -18,6 +19,15 @@ pub(super) const FIRST_MOMENTS: Duration = Duration::from_secs(2);
 /// The detector in whose name a drill or an evacuation reports that the application does not last
 /// on a node. An earlier release counts the report as one ordinary failure.
 pub const DRILL_DETECTOR: &str = "havre-drill";
+
+/// The best that the checkers have seen of the application since its start.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub(super) enum StartProgress {
+    Unseen,
+    Worked,
+    /// The application has worked for as long as a drill demands.
+    Proved,
+}
 
 impl Checks {
     pub const fn is_on_probation(&self) -> bool {
@@ -68,28 +78,45 @@ impl Checks {
             checker.is_late() || is_first && checker.awaits_finding()
         };
         self.classes.prim
-            && !(self.disk_stalls || self.is_calling() || self.failover.is_about_to_act())
+            && !(self.disk_stalls || self.is_calling())
+            && self.failover.pending_action().is_none()
             && self.handlers.is_empty()
             && !self.is_unwatched()
             && !self.checkers.iter().zip(&self.places).any(is_undecided)
     }
 
+    /// Returns whether a rule is about to repair an application whose start was never proved.
+    fn has_died_early(&self) -> bool {
+        let is_down = |(checker, place): (&Checker, &usize)| {
+            checker.settings().watches_application()
+                && self.resources.state(*place) == ResourceState::Down
+        };
+        self.start != StartProgress::Proved
+            && self.failover.pending_action().is_some_and(|it| it != RuleAction::Wait)
+            && self.checkers.iter().zip(&self.places).any(is_down)
+    }
+
     /// This function is called after every input and every timeout.
     pub(super) fn watch_start(&mut self, now: Instant, out: &mut Out<ChecksOutput>) {
-        // A power cut may come before the checker gives up. A slow start clears itself at once.
+        // A power cut may come before the repair. A slow start or a glitch clears itself at once.
         let is_missing = self.application_checkers().any(|it| it.is_long_late(now));
-        if self.classes.prim && is_missing && !self.is_on_probation() {
+        if self.classes.prim && (is_missing || self.has_died_early()) && !self.is_on_probation() {
             self.begin_probation(Duration::ZERO);
             self.persist(now, None, out);
         }
         self.works_since = self.application_works().then(|| self.works_since.unwrap_or(now));
-        self.has_worked = self.classes.prim && (self.has_worked || self.works_since.is_some());
         self.has_had_last_look &= self.works_since.is_some();
         if self.last_look_at().is_some_and(|at| now >= at) {
             self.has_had_last_look = true;
             self.checkers.iter_mut().for_each(|it| it.confirm(now));
             self.send_due_probes(now, out);
         }
+        self.start = match self.start {
+            _ if !self.classes.prim => StartProgress::Unseen,
+            _ if self.has_had_last_look && !self.is_confirming() => StartProgress::Proved,
+            StartProgress::Unseen if self.works_since.is_some() => StartProgress::Worked,
+            unchanged => unchanged,
+        };
         if self.probation_ends().is_some_and(|at| now >= at) {
             self.record.probation = None;
             self.persist(now, None, out);

@@ -12,7 +12,7 @@ use super::{
     Checks, ChecksOutput, ModuleCall,
     checker::{Checker, DirectAction},
     failover::ModuleActivity,
-    probation::FIRST_MOMENTS,
+    probation::{FIRST_MOMENTS, StartProgress},
     restart_limit::RestartLimitOutcome,
 };
 use crate::{
@@ -116,7 +116,7 @@ impl Checks {
             self.begin_probation(FIRST_MOMENTS);
         }
         let has_never_worked = is_start_in_vain
-            && !self.has_worked
+            && self.start == StartProgress::Unseen
             && self.checkers.iter().any(Checker::has_never_appeared);
         let is_node_suspect = has_never_worked || self.record.probation > Some(FIRST_MOMENTS);
         let call = match verdict {
