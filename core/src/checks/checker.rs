@@ -298,6 +298,10 @@ impl Checker {
         }
     }
 
+    pub(super) fn stop_confirming(&mut self) {
+        self.running.iter_mut().for_each(|it| it.is_confirming = false);
+    }
+
     pub(super) fn is_confirming(&self) -> bool {
         self.running.as_ref().is_some_and(|it| it.is_confirming)
     }

@@ -16,6 +16,9 @@ use crate::{
 /// If the application dies within this time, its start counts as failed.
 pub(super) const FIRST_MOMENTS: Duration = Duration::from_secs(2);
 
+/// How long the proof of a start waits for a checker program that has no timeout.
+const LAST_LOOK_LIMIT: Duration = Duration::from_secs(20);
+
 /// The detector in whose name a drill or an evacuation reports that the application does not last
 /// on a node. An earlier release counts the report as one ordinary failure.
 pub const DRILL_DETECTOR: &str = "havre-drill";
@@ -53,8 +56,14 @@ impl Checks {
         self.checkers.iter().any(Checker::is_confirming)
     }
 
+    fn last_look_ends(&self) -> Option<Instant> {
+        let is_endless = |it: &Checker| it.is_confirming() && it.settings().limit.is_none();
+        let since = self.works_since.filter(|_| self.checkers.iter().any(is_endless))?;
+        Some(since + self.settings.proof_time()? + LAST_LOOK_LIMIT)
+    }
+
     pub(super) fn start_deadline(&self) -> Option<Instant> {
-        earliest(self.probation_ends(), self.last_look_at())
+        earliest(self.probation_ends(), earliest(self.last_look_at(), self.last_look_ends()))
     }
 
     /// Returns whether the running application has yet to work for as long as a drill demands.
@@ -110,6 +119,10 @@ impl Checks {
             self.has_had_last_look = true;
             self.checkers.iter_mut().for_each(|it| it.confirm(now));
             self.send_due_probes(now, out);
+        }
+        if self.last_look_ends().is_some_and(|at| now >= at) {
+            let endless = self.checkers.iter_mut().filter(|it| it.settings().limit.is_none());
+            endless.for_each(Checker::stop_confirming);
         }
         self.start = match self.start {
             _ if !self.classes.prim => StartProgress::Unseen,

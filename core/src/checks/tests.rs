@@ -652,3 +652,21 @@ fn the_report_of_a_drill_is_acknowledged_only_when_it_is_durable() {
     let (op, _) = write_of(&asked).expect("a write");
     assert!(feed(&mut checks, 1, ChecksInput::Completed(op, Outcome::Done)).iter().any(is_reply));
 }
+
+#[test]
+fn the_proof_of_a_start_ends_although_a_probe_without_a_timeout_hangs() {
+    let mut settings = settings(ProcessAction::Restart, false);
+    settings.checkers.retain(|it| it.watches_application());
+    let checker = &mut settings.checkers[0];
+    (checker.watches, checker.limit, checker.interval) = (false, None, Duration::from_hours(1));
+    let mut checks = Checks::new(M, settings, ChecksRecord::default(), Instant::ZERO);
+    for output in feed(&mut checks, 0, primary()) {
+        if let ChecksOutput::Effect(Effect::Probe { op, .. }) = output {
+            feed(&mut checks, 0, ChecksInput::Completed(op, Outcome::Probed(Finding::Up)));
+        }
+    }
+    for (second, is_unproven) in [(120, true), (139, true), (140, false)] {
+        checks.handle_timeout(at(second), &mut Out::new());
+        assert_eq!(checks.status(at(second)).is_unproven, is_unproven, "after {second} s");
+    }
+}
