@@ -246,7 +246,7 @@ impl Checks {
             disk_stalls: false,
             works_since: None,
             has_had_last_look: false,
-            start: StartProgress::Unseen,
+            start: StartProgress::Pending,
         };
         checks.show_switches(now);
         checks
@@ -300,6 +300,7 @@ impl Checks {
             never_enabled: self.never_enabled(),
             late: late.map(|it| it.settings().resource.to_string()).collect(),
             is_unproven: self.is_unproven(),
+            awaits_first_finding: self.awaits_first_finding(),
         }
     }
 

@@ -129,6 +129,9 @@ pub struct ChecksStatus {
     /// Whether the running application has yet to work for as long as a drill demands.
     #[serde(default)]
     pub is_unproven: bool,
+    /// Whether the application has started, and a checker's first probe of it is still running.
+    #[serde(default)]
+    pub awaits_first_finding: bool,
 }
 
 /// A checker that does not run until its class is enabled with `errd enable`.

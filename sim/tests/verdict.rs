@@ -587,3 +587,18 @@ fn a_death_before_the_start_is_proved_outlives_a_power_cut_that_precedes_the_rep
         assert_eq!(verdict(&pair, &[A, B]).protection, expected);
     }
 }
+
+#[test]
+fn a_start_is_not_protected_before_its_first_probe_has_answered() {
+    let mut pair = watched_pair("tcp");
+    pair.play("order = 'a', do = 'restart'");
+    let is_probing = |it: &TestCluster| it.status(A).checks.awaits_first_finding;
+    assert!(pair.until(Duration::from_secs(5), is_probing));
+    let checks = pair.status(A).checks;
+    pair.run_ms(2_000);
+    assert_verdict!(verdict(&pair, &[A]), Protected, _);
+    // A simulated probe is faster than the heartbeats that complete the pair.
+    let mut slow = status_of(&pair, A);
+    slow.modules[0].checks = checks;
+    assert_verdict!(judged(&[(slow, 0, 0)]), Unprotected, Cause::Changing { .. });
+}

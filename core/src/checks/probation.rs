@@ -26,7 +26,7 @@ pub const DRILL_DETECTOR: &str = "havre-drill";
 /// The best that the checkers have seen of the application since its start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(super) enum StartProgress {
-    Unseen,
+    Pending,
     Worked,
     /// The application has worked for as long as a drill demands.
     Proved,
@@ -81,17 +81,27 @@ impl Checks {
         self.application_checkers().map(Checker::runs).max() == Some(false)
     }
 
+    /// Returns the checkers whose first probe is still running.
+    fn undecided(&self) -> impl Iterator<Item = &Checker> {
+        let all = self.checkers.iter().zip(&self.places);
+        let unset = all.filter(|(_, place)| self.resources.state(**place) == ResourceState::Init);
+        unset.map(|(checker, _)| checker).filter(|it| it.awaits_finding())
+    }
+
+    pub(super) fn awaits_first_finding(&self) -> bool {
+        self.classes.prim
+            && self.start == StartProgress::Pending
+            && self.undecided().any(|it| it.settings().watches_application())
+    }
+
     fn application_works(&self) -> bool {
-        let is_undecided = |(checker, place): (&Checker, &usize)| {
-            let is_first = self.resources.state(*place) == ResourceState::Init;
-            checker.is_late() || is_first && checker.awaits_finding()
-        };
         self.classes.prim
             && !(self.disk_stalls || self.is_calling())
             && self.failover.pending_action().is_none()
             && self.handlers.is_empty()
             && !self.is_unwatched()
-            && !self.checkers.iter().zip(&self.places).any(is_undecided)
+            && !self.checkers.iter().any(Checker::is_late)
+            && self.undecided().next().is_none()
     }
 
     /// Returns whether a rule is about to repair an application whose start was never proved.
@@ -125,9 +135,9 @@ impl Checks {
             endless.for_each(Checker::stop_confirming);
         }
         self.start = match self.start {
-            _ if !self.classes.prim => StartProgress::Unseen,
+            _ if !self.classes.prim => StartProgress::Pending,
             _ if self.has_had_last_look && !self.is_confirming() => StartProgress::Proved,
-            StartProgress::Unseen if self.works_since.is_some() => StartProgress::Worked,
+            StartProgress::Pending if self.works_since.is_some() => StartProgress::Worked,
             unchanged => unchanged,
         };
         if self.probation_ends().is_some_and(|at| now >= at) {

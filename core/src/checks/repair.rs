@@ -116,7 +116,7 @@ impl Checks {
             self.begin_probation(FIRST_MOMENTS);
         }
         let has_never_worked = is_start_in_vain
-            && self.start == StartProgress::Unseen
+            && self.start == StartProgress::Pending
             && self.checkers.iter().any(Checker::has_never_appeared);
         let is_node_suspect = has_never_worked || self.record.probation > Some(FIRST_MOMENTS);
         let call = match verdict {

@@ -209,7 +209,9 @@ fn weakness(primary: &Member<'_>, other: &Member<'_>) -> Option<VerdictCause> {
     if own_report.or_else(heard).or_else(switched) == Some(false) {
         return Some(VerdictCause::FailoverOff { node });
     }
-    primary.defect().or_else(|| other.defect())
+    let pending = primary.status().filter(|it| it.checks.awaits_first_finding);
+    let starting = pending.map(|_| VerdictCause::Changing { node: primary.name() });
+    primary.defect().or_else(|| other.defect()).or(starting)
 }
 
 /// Returns a failure of the application that matters more than a missing secondary. The first

@@ -169,8 +169,11 @@ impl DirectEngine<'_> {
                 }
         );
         // If the release of a lease was lost, the witness lags until that lease has expired.
-        let is_early = matches!(verdict.cause, VerdictCause::WitnessBehind { .. })
-            && self.steady_for() < Some(self.plan.setup.timeout * 2);
+        // Likewise, the first probe of a start takes a moment.
+        let is_early = matches!(
+            verdict.cause,
+            VerdictCause::WitnessBehind { .. } | VerdictCause::Changing { .. }
+        ) && self.steady_for() < Some(self.plan.setup.timeout * 2);
         if deserved && !failed && !is_early && verdict.protection != Protection::Protected {
             let text = format!("a healed pair is not called protected: {:?}", verdict.cause);
             self.violated(Property::VerdictHolds, text);

@@ -42,6 +42,7 @@ impl RunningDrill<'_> {
                 }
                 let is_watched = |it: &ModuleStatus| {
                     it.is_on_probation() && it.checks.is_unproven
+                        || it.checks.awaits_first_finding
                         || it.checks.rule.as_ref().is_some_and(|rule| rule.at.is_some())
                 };
                 if pair.iter().any(|it| it.phase == Phase::Transient || is_early && is_watched(it))
