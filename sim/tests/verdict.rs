@@ -602,3 +602,14 @@ fn a_start_is_not_protected_before_its_first_probe_has_answered() {
     slow.modules[0].checks = checks;
     assert_verdict!(judged(&[(slow, 0, 0)]), Unprotected, Cause::Changing { .. });
 }
+
+#[test]
+fn a_secondary_that_has_said_nothing_since_its_stream_ended_is_not_called_resynchronising() {
+    let timeout = Duration::from_secs(8);
+    let mut pair = TestCluster::pair(ClusterSetup { timeout, ..mirror(Policy::Lease) });
+    pair.play("crash = 'b'\nexpect = 'a ALONE Ready', within = '1s'");
+    for _ in 0..3 {
+        assert_verdict!(verdict(&pair, &[A]), Unprotected, Cause::Overdue { .. });
+        pair.run_ms(1_000);
+    }
+}

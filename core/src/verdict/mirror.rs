@@ -116,6 +116,16 @@ fn vanished(primary: &Member<'_>, secondary: &Member<'_>) -> Option<VerdictCause
     (is_detached && !has_reported).then(|| VerdictCause::Overdue { node: primary.name(), timeout })
 }
 
+/// Returns a cause if the primary has lost its secondary, which has not reported since.
+fn dropped(primary: &Member<'_>, secondary: &Member<'_>) -> Option<VerdictCause> {
+    use StateReason::{ContinuesAlone, SecondaryDoesNotAnswer, Told};
+    let (report, timeout) = (primary.report?, primary.safeguards()?.timeout);
+    let is_alone = report.module.state == State::Alone
+        && matches!(report.module.reason, ContinuesAlone | SecondaryDoesNotAnswer | Told(_));
+    let has_reported = secondary.report.is_some_and(|it| it.statement.age <= report.steady_for());
+    (is_alone && !has_reported).then(|| VerdictCause::Overdue { node: secondary.name(), timeout })
+}
+
 fn running(primary: &Member<'_>, other: &Member<'_>) -> Verdict {
     let missed = overdue(primary, other).or_else(|| vanished(primary, other));
     if let Some(cause @ VerdictCause::Overdue { .. }) = missed {
@@ -196,7 +206,8 @@ fn weakness(primary: &Member<'_>, other: &Member<'_>) -> Option<VerdictCause> {
         return Some(cause);
     }
     if !in_sync(primary, other) && !trusted {
-        return Some(VerdictCause::Resynchronising { node, time_left: None });
+        let resync = VerdictCause::Resynchronising { node, time_left: None };
+        return Some(dropped(primary, other).unwrap_or(resync));
     }
     // A primary shows PRIM as soon as it has told the witness that both nodes are in sync. That
     // datagram may be lost, and the witness would then refuse a failover.
