@@ -185,7 +185,7 @@ fn summary() -> impl Strategy<Value = MirrorSummary> {
             editions: b[6].then_some(Editions { own: b[5].into(), peer: b[7].into() }),
             retired_under: b[5].then_some(7),
             fitness: b[6].then_some(havre_core::wire::message::ServingFitness {
-                can_start: b[0],
+                start: if b[0] { StartOutlook::Good } else { StartOutlook::Doubtful },
                 has_room: b[1],
                 reaches_witness: b[2],
                 witness: None,

@@ -24,7 +24,7 @@ use havre_sim::{
 
 use crate::{
     cluster::{A, B, TestCluster, mirror},
-    verdict::verdict,
+    verdict::{report_failed_drill, verdict, watched_setup},
 };
 
 const SECOND: ModuleId = ModuleId(2);
@@ -360,5 +360,22 @@ fn a_dependency_returns_to_a_dependent_whose_other_copy_cannot_be_resynchronised
         expect = "m2 a PRIM Ready, a ALONE Ready", within = "40s"
         hold = "m2 a PRIM Ready, a runs", for = "60s"
         "#,
+    );
+}
+
+#[test]
+fn a_dependent_that_fails_again_after_a_drill_moves_once_with_its_dependency() {
+    let mut setup = dependent_setup(&["m2"]);
+    setup.checks.errd = watched_setup("process").checks.errd;
+    let mut pair = paired(TestCluster::judged(setup, &[]));
+    report_failed_drill(&mut pair, A);
+    pair.play(
+        "after = '3s', check = 'a', of = 'proc.app', do = 'fails'
+         expect = 'm2 b PRIM Ready, b PRIM Ready', within = '8s'",
+    );
+    report_failed_drill(&mut pair, B);
+    pair.play(
+        "after = '3s', check = 'b', of = 'proc.app', do = 'fails'
+         hold = 'm2 b PRIM Ready', for = '30s'",
     );
 }

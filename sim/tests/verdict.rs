@@ -397,8 +397,8 @@ fn a_mirror_is_no_better_protected_than_the_mirrors_that_it_needs() {
     assert_eq!(found([1, 0, 0], Some(Impediment::CannotGoOnAlone)), Protection::Protected);
 }
 
-/// Returns a pair with a checker whose interval makes a drill watch for 12 s.
-fn watched_pair(kind: &str) -> TestCluster {
+/// Returns a setup with a checker whose interval makes a drill watch for 12 s.
+pub(crate) fn watched_setup(kind: &str) -> ClusterSetup {
     let watched = format!(
         "format = 1\nname = 'watched'\ntimeline = [{{ at = '10s', end = true }}]\n\
         [[check]]\nkind = '{kind}'\nident = 'app'\nwhen = 'prim'\naction = 'restart'\n\
@@ -406,13 +406,16 @@ fn watched_pair(kind: &str) -> TestCluster {
     );
     let parsed = Scenario::parse("watched", &watched).expect("it is valid").plan.setup;
     let (checks, restart_limit) = (parsed.checks, parsed.restart_limit);
-    let setup = ClusterSetup { checks, restart_limit, ..mirror(Policy::Lease) };
-    let mut pair = TestCluster::judged(setup, &[]);
+    ClusterSetup { checks, restart_limit, ..mirror(Policy::Lease) }
+}
+
+fn watched_pair(kind: &str) -> TestCluster {
+    let mut pair = TestCluster::judged(watched_setup(kind), &[]);
     pair.become_pair();
     pair
 }
 
-fn report_failed_drill(pair: &mut TestCluster, host: HostId) {
+pub(crate) fn report_failed_drill(pair: &mut TestCluster, host: HostId) {
     let verb = RestartLimitCommand::Increment { by: DRILL_DETECTOR.into() };
     pair.ask(host, Command::Loop { module: MODULE, verb });
 }

@@ -281,6 +281,8 @@ pub struct Mirror {
     after_failure: FailureSequel,
     /// Whether the checkers have found a start to be in vain, and no later start has lasted.
     is_on_probation: bool,
+    /// See [`StartOutlook::Futile`](crate::wire::message::StartOutlook::Futile).
+    restarts_in_vain: bool,
     edition: EditionWatch,
     restraint: MirrorRestraint,
     retirement: WitnessRetirement,
@@ -358,6 +360,7 @@ impl Mirror {
             takeover_failure: beginning.saved.record.takeover_failure.clone(),
             after_failure: FailureSequel::Nothing,
             is_on_probation: beginning.saved.checks.probation.is_some(),
+            restarts_in_vain: false,
             edition: EditionWatch::default(),
             restraint: MirrorRestraint::default(),
             retirement: WitnessRetirement::None,

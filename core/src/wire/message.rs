@@ -177,13 +177,22 @@ impl MirrorSummary {
 /// The facts with which two nodes compare where the application could serve.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServingFitness {
-    /// Whether the sender knows of nothing that would keep the application from starting.
-    pub can_start: bool,
+    pub start: StartOutlook,
     /// Whether the sender's data disks have free space.
     pub has_room: bool,
     pub reaches_witness: bool,
     pub clients: ClientReach,
     pub witness: Option<WitnessSighting>,
+}
+
+/// What a node expects of a start of the application on itself.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum StartOutlook {
+    /// Its last start has failed, or something keeps the application from starting now.
+    Doubtful,
+    Good,
+    /// It restarts the application in vain, and would hand it over if the peer could start it.
+    Futile,
 }
 
 /// Which process of the witness replies to a node. See `quorum/twins.rs`.

@@ -95,7 +95,10 @@ impl Mirror {
         out: &mut Out<MirrorAction>,
     ) {
         match request {
-            ChecksRequest::Called(call) => self.called(now, self.placed(now, call), out),
+            ChecksRequest::Called(call) => {
+                let call = self.placed(now, call);
+                self.called(now, call, out);
+            }
             ChecksRequest::Held(reason) => self.hold(now, reason, out),
             ChecksRequest::Depends(reason) => self.dependency = reason,
             ChecksRequest::Failover(on) => {
@@ -106,6 +109,7 @@ impl Mirror {
             ChecksRequest::Probation(is_on) => self.is_on_probation = is_on,
             ChecksRequest::Holds(holds) => self.runner.holds = holds,
         }
+        self.restarts_in_vain &= self.is_on_probation && self.dependency.is_none();
     }
 
     fn hold(&mut self, now: Instant, reason: Option<WaitReason>, out: &mut Out<MirrorAction>) {

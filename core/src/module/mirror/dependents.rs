@@ -18,7 +18,7 @@ use crate::{
     module::runner::ModuleKind,
     status::{Phase, State},
     time::Instant,
-    wire::message::{ClientReach, MirrorSummary},
+    wire::message::{ClientReach, MirrorSummary, StartOutlook},
 };
 
 /// It outlasts a stop of both nodes, but ends before the peer retries with the shipped settings.
@@ -98,7 +98,9 @@ impl Mirror {
             && !(self.lineage().peer_in_sync || self.application || peer.serving)
             && self.mode != MirrorMode::Stopped;
         let is_fit = self.can_take_over() && self.storage.lack_of_room().is_none();
+        let fails_there = peer.fitness.is_some_and(|it| it.start == StartOutlook::Futile);
         match is_stranded {
+            _ if fails_there && is_fit && !self.clients.seems_cut_off() => DependentNeed::ThisNode,
             true if is_peer_out && !self.has_failed_takeover() => DependentNeed::ThisNode,
             _ if (has_only_copy || is_fit) && self.is_better_off(peer) => DependentNeed::BetterHere,
             true => DependentNeed::PerhapsThisNode,

@@ -18,7 +18,7 @@ use crate::{
     module::{procedure::StopGoal, runner::ModuleKind},
     status::{ClientSilence, Phase, State},
     time::Instant,
-    wire::message::{ClientReach, ServingFitness, WitnessSighting},
+    wire::message::{ClientReach, ServingFitness, StartOutlook, WitnessSighting},
 };
 
 /// How long a handicap must last. If it hits both nodes, the secondary notices it within this time:
@@ -79,9 +79,19 @@ impl Mirror {
             && self.no_address.is_none()
     }
 
+    fn start_outlook(&self) -> StartOutlook {
+        if self.restarts_in_vain {
+            StartOutlook::Futile
+        } else if self.has_failed_takeover() || self.application_obstacle().is_some() {
+            StartOutlook::Doubtful
+        } else {
+            StartOutlook::Good
+        }
+    }
+
     pub(super) fn fitness(&self) -> ServingFitness {
         ServingFitness {
-            can_start: !self.has_failed_takeover() && self.application_obstacle().is_none(),
+            start: self.start_outlook(),
             has_room: self.storage.lack_of_room().is_none(),
             reaches_witness: self.reach.witness,
             witness: self.reach.sighting,
@@ -91,7 +101,7 @@ impl Mirror {
 
     /// Describes why clients are better served by the peer, if they are.
     pub(super) fn handicap(&self) -> Option<String> {
-        self.handicap_beside(self.summary()?.fitness.filter(|it| it.can_start)?)
+        self.handicap_beside(self.summary()?.fitness.filter(|it| it.start == StartOutlook::Good)?)
     }
 
     /// Describes a handicap that is bad enough to try a peer on which a start has failed.
@@ -124,14 +134,16 @@ impl Mirror {
 
     /// Turns a restart into a switchover if the application does not work here, and the peer is
     /// fit. The peer reports its own failed starts, so the application moves only once.
-    pub(super) fn placed(&self, now: Instant, call: ModuleCall) -> ModuleCall {
+    /// A dependent cannot start on the peer yet, so the peer fetches its dependencies instead.
+    pub(super) fn placed(&mut self, now: Instant, call: ModuleCall) -> ModuleCall {
         let peer = self.summary().filter(|it| it.failover).and_then(|it| it.fitness);
-        let moves = call.is_node_suspect
+        self.restarts_in_vain = call.is_node_suspect
             && call.verb == ModuleAction::Restart
             && self.settings.retries
-            && self.settings.failover
+            && self.settings.failover;
+        let moves = self.restarts_in_vain
             && self.mode == MirrorMode::Primary { link: SecondaryProgress::InSync }
-            && peer.is_some_and(|it| it.can_start && it.has_room)
+            && peer.is_some_and(|it| it.start == StartOutlook::Good && it.has_room)
             && !self.clients.is_other_cut_off(now);
         if moves { ModuleCall { verb: ModuleAction::Swap, services: None, ..call } } else { call }
     }

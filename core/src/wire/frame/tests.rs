@@ -51,7 +51,7 @@ fn heartbeat() -> Message {
         editions: Some(Editions { own: 7, peer: 6 }),
         retired_under: Some(9),
         fitness: Some(crate::wire::message::ServingFitness {
-            can_start: true,
+            start: crate::wire::message::StartOutlook::Good,
             has_room: false,
             reaches_witness: true,
             witness: Some(crate::wire::message::WitnessSighting { run: 0x0102_0304, replies: 2 }),
