@@ -34,11 +34,12 @@ impl RunningDrill<'_> {
             for before in &companions {
                 self.check_companion(node, before).await.with_context(|| format!("{failure:#}"))?;
             }
-        } else if let Err(failure) = self.await_companions(node, &companions).await {
-            self.failed_on.push(node.to_owned());
-            return Err(failure);
+            return own;
         }
-        own
+        match self.await_companions(node, &companions).await {
+            Ok(StepEnd::Passed) => own,
+            other => other.inspect_err(|_| self.failed_on.push(node.to_owned())),
+        }
     }
 
     /// Waits until every checker has seen the application work on a node, and until each has had

@@ -12,8 +12,8 @@ use havre_core::{
 use tokio::time::sleep;
 
 use super::{
-    CHECKER_MARGIN, POLL, REACTION, RunningDrill, STEP_LIMIT, StepEnd, is_primary, is_stopped,
-    serves, trouble,
+    CHECKER_MARGIN, DrillOmission, POLL, REACTION, RunningDrill, STEP_LIMIT, StepEnd, is_primary,
+    is_stopped, serves, trouble,
 };
 use crate::{
     cluster_status::{has_silenced_failure, is_unchecked, sentences},
@@ -146,7 +146,11 @@ impl RunningDrill<'_> {
     }
 
     /// Waits until the checkers on a node have proved every companion.
-    pub(super) async fn await_companions(&self, node: &str, all: &[ModuleStatus]) -> Result<()> {
+    pub(super) async fn await_companions(
+        &self,
+        node: &str,
+        all: &[ModuleStatus],
+    ) -> Result<StepEnd> {
         let cluster = self.console.cluster_status();
         let modules = all.iter().filter_map(|it| cluster.module(&it.name)?.installed.as_ref());
         // A dependent may outwait `handle_time` both before it stops and before it starts.
@@ -159,10 +163,10 @@ impl RunningDrill<'_> {
                 pending.push(self.check_companion(node, before).await?);
             }
             pending.retain(|it| !serves(it) || it.checks.is_unproven);
-            let Some(first) = pending.first() else { return Ok(()) };
+            let Some(first) = pending.first() else { return Ok(StepEnd::Passed) };
             let own = self.status(node).await?;
             if !serves(&own) && self.is_taken_back() && own.checks.restart_limit.count == 0 {
-                return Ok(());
+                return Ok(StepEnd::NotTried(DrillOmission::TakenBack));
             }
             ensure!(serves(&own), "the application has not kept working; {}", trouble(node, &own));
             if pending.iter().any(|it| it.phase == Phase::Transient || serves(it)) {
