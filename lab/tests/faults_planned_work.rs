@@ -49,8 +49,8 @@ fn a_drill_moves_and_checks_a_dependent_together_with_its_dependency() {
     assert!(output.contains("front: A drill needs a protected application"), "{output}");
 }
 
-#[test]
-fn an_evacuation_fails_and_brings_back_an_application_that_dies_on_the_other_node() {
+/// Returns a mirror whose application runs on node1, and dies after `life` seconds on node2.
+fn short_lived_on_node2(life: &str) -> OperatedCluster {
     need::root();
     let mut site = OperatedCluster::build(|place| {
         let own = place.join("data");
@@ -62,7 +62,7 @@ fn an_evacuation_fails_and_brings_back_an_application_that_dies_on_the_other_nod
             module.userconfig.replace("</service>", &format!("{checker}</errd></service>"));
         two_nodes(&own, vec![module])
     });
-    for (node, seconds) in [(0, "600"), (1, "3")] {
+    for (node, seconds) in [(0, "600"), (1, life)] {
         fs::write(site.cluster.state_dir(node).join("life"), seconds).expect("writes");
         site.shell(node, &format!("mkdir -p {}", site.path("data/files").display()));
         site.start(node);
@@ -71,9 +71,28 @@ fn an_evacuation_fails_and_brings_back_an_application_that_dies_on_the_other_nod
     site.reaches(0, "db", &[State::Alone]);
     site.commands(1, "second -m db");
     site.whole("db");
-    let output = site.refused(0, "evacuate");
+    site
+}
+
+#[track_caller]
+fn assert_taken_back(site: &OperatedCluster, output: &str) {
     assert!(output.contains("db has not kept running on node2"), "{output}");
     assert!(output.contains("db is switching back to node1"), "{output}");
     site.reaches(0, "db", &[State::Prim]);
     assert!(site.status(1, "db").is_on_probation());
+}
+
+fn restart_daemon_after_takeover(site: &mut OperatedCluster) {
+    site.reaches(1, "db", &[State::Alone]);
+    site.cluster.kill_daemon(0).expect("it runs");
+    site.says(1, "log -m db", &["Process sleep not running"]);
+    site.start(0);
+}
+
+#[test]
+fn an_evacuation_outlives_its_daemon_and_brings_back_an_application_that_dies() {
+    let mut site = short_lived_on_node2("3");
+    let evacuation = site.spawn(0, "evacuate");
+    restart_daemon_after_takeover(&mut site);
+    assert_taken_back(&site, &site.ended(evacuation).text);
 }

@@ -6,9 +6,10 @@
 //! node could then take the application back.
 //!
 //! The modules leave one at a time. If the other node turns out to be unable to start applications,
-//! only one application is affected, and its module is started again on the evacuated node, along
-//! with the modules that it needs. Finally, the moved applications must keep working for a while.
+//! only one application is affected. Finally, the moved applications must keep working for a while.
+//! After any failure, their modules are started again on the evacuated node.
 
+mod failback;
 mod job;
 mod page;
 mod plan;
@@ -23,17 +24,14 @@ use anyhow::{Context, Result, bail, ensure};
 use havre_core::{
     checks::settings::PROOF_TIME_MAX,
     effect::ModuleCommand,
-    status::{DrainState, ModuleStatus, NodeStatus, State},
+    status::{DrainState, ModuleStatus, NodeStatus, RefusalCode, State},
 };
-use havre_runtime::api::client::AdminClient;
+use havre_runtime::api::client::{AdminClient, ClientError};
 
-use self::plan::EvacuationSurvey;
 pub use self::plan::{Departure, has_reached};
+use self::{failback::with_dependencies, plan::EvacuationSurvey};
 use crate::{
-    cluster_status::{
-        groups::{dependencies, leaders, with_needed_mirrors},
-        has_silenced_failure, is_unchecked,
-    },
+    cluster_status::{has_silenced_failure, is_unchecked},
     routes::RouteTable,
 };
 
@@ -43,8 +41,9 @@ const POLL: Duration = Duration::from_millis(100);
 /// If the node cannot be evacuated yet, keep trying for this long. A module may have only just
 /// started, and the nodes need a moment to learn each other's state.
 const SETTLING_LIMIT: Duration = Duration::from_secs(3);
-/// After a longer resync, the checkers and the restart limit bring a failing application back.
-const RESYNC_SECONDS: u64 = 60;
+/// How long a daemon may need to restart, or a module to finish a stop that is to be undone.
+const RETRY_SECONDS: u64 = 120;
+const RETRY_PERIOD: Duration = Duration::from_secs(1);
 /// The interval between two progress lines.
 const PROGRESS_PERIOD: Duration = Duration::from_secs(5);
 
@@ -82,6 +81,14 @@ fn log_advice(node: &str, module: &str) -> String {
     format!("\n  see why: havre -H {node} log -m {module}")
 }
 
+/// Returns whether the daemon that forwards the requests is restarting.
+fn lacks_daemon(error: &anyhow::Error) -> bool {
+    error.downcast_ref().is_some_and(|it: &ClientError| {
+        matches!(it, ClientError::NotRunning(_) | ClientError::Silent)
+            || it.code() == Some(RefusalCode::Unavailable)
+    })
+}
+
 impl NodeEvacuation {
     /// Fails unless every application can continue on another node. Changes nothing.
     pub async fn plan(&self) -> Result<EvacuationPlan> {
@@ -97,19 +104,30 @@ impl NodeEvacuation {
     pub async fn run(&self, plan: &EvacuationPlan) -> Result<()> {
         let node = &plan.before.name;
         let emptied = async {
-            let mut successors = Vec::new();
+            let (mut successors, mut moved) = (Vec::new(), Vec::new());
             for (name, planned) in &plan.departures {
-                successors.extend(self.leave(&plan.before, name, planned).await?);
+                let left = self.leave(name, planned).await;
+                if matches!((planned, &left), (Departure::HandOver { .. }, _) | (_, Ok(Some(_)))) {
+                    moved.push(name.as_str());
+                    moved = with_dependencies(&plan.before, &moved);
+                }
+                match left {
+                    Ok(successor) => successors.extend(successor),
+                    Err(failure) => {
+                        let started = self.start_again(node, &moved).await;
+                        bail!("{failure:#}{started}");
+                    }
+                }
             }
             // One application may die while a later one is being watched.
             for successor in successors.iter().chain(&successors) {
-                if let Err(failure) = self.await_proof(successor).await {
-                    let all =
-                        successors.iter().map(|it| it.status.name.as_str()).collect::<Vec<_>>();
+                let until = self.retry_deadline() + PROOF_TIME_MAX;
+                let proof = self.retry(until, lacks_daemon, || self.await_proof(successor));
+                if let Err(failure) = proof.await {
                     let advice = log_advice(&successor.node, &successor.status.name);
-                    let started = self.start_again(&plan.before, &all).await;
+                    let started = self.start_again(node, &moved).await;
                     let taken = self.take_back(&plan.before, successor).await;
-                    let taken = taken.unwrap_or_else(|why| format!("\n  {why:#}"));
+                    let taken = taken.unwrap_or_else(|why| format!("\n  no switchover: {why:#}"));
                     bail!("{failure:#}{advice}{started}{taken}");
                 }
             }
@@ -117,6 +135,32 @@ impl NodeEvacuation {
             left.first().map_or(Ok(()), |(name, _)| bail!("{name} was started meanwhile"))
         };
         emptied.await.with_context(|| format!("do not reboot {node} yet"))
+    }
+
+    fn retry_deadline(&self) -> Instant {
+        Instant::now() + Duration::from_secs(self.timeout_seconds.min(RETRY_SECONDS))
+    }
+
+    /// Repeats an attempt for as long as its errors may pass, but not after `until`.
+    async fn retry<T, Attempt: Future<Output = Result<T>>>(
+        &self,
+        until: Instant,
+        may_pass: fn(&anyhow::Error) -> bool,
+        attempt: impl Fn() -> Attempt,
+    ) -> Result<T> {
+        let mut is_reported = false;
+        loop {
+            match attempt().await {
+                Err(why) if may_pass(&why) && Instant::now() < until => {
+                    if !std::mem::replace(&mut is_reported, true) {
+                        // A closed terminal must not prevent the failback.
+                        drop((self.report)(&format!("  waiting: {why:#}\n")));
+                    }
+                }
+                result => return result,
+            }
+            tokio::time::sleep(RETRY_PERIOD).await;
+        }
     }
 
     async fn settled_survey(&self) -> Result<EvacuationSurvey> {
@@ -143,13 +187,8 @@ impl NodeEvacuation {
         Ok(EvacuationSurvey { own, others })
     }
 
-    /// Moves one module off the node `from`.
-    async fn leave(
-        &self,
-        from: &NodeStatus,
-        name: &str,
-        planned: &Departure,
-    ) -> Result<Option<Successor>> {
+    /// Moves one module off the node.
+    async fn leave(&self, name: &str, planned: &Departure) -> Result<Option<Successor>> {
         // Check again that the module can leave, because moving the previous modules may have taken
         // minutes.
         let Some(departure) = self.settled_survey().await?.departure_of(name)? else {
@@ -167,7 +206,10 @@ impl NodeEvacuation {
         ensure!(stopped(&here), "{name} is still stopping: see `havre log -m {name}` there");
         // A dependent may have stopped serving while its dependency was moving.
         let Departure::HandOver { to } = planned.min(&departure) else { return Ok(None) };
-        match self.await_takeover(to, name).await {
+        match self
+            .retry(self.retry_deadline(), lacks_daemon, || self.await_takeover(to, name))
+            .await
+        {
             Ok(status) => {
                 (self.report)(&format!("{name}: runs on {to}\n"))?;
                 if is_unchecked(&status) {
@@ -175,59 +217,8 @@ impl NodeEvacuation {
                 }
                 Ok(Some(Successor { node: to.clone(), status }))
             }
-            Err(failure) => {
-                let sequel = self.start_again(from, &[name]).await;
-                bail!("{failure:#}{}{sequel}", log_advice(to, name))
-            }
+            Err(failure) => bail!("{failure:#}{}", log_advice(to, name)),
         }
-    }
-
-    /// Starts modules and their dependencies on the node that they have left, and returns one line
-    /// for each.
-    async fn start_again(&self, node: &NodeStatus, names: &[&str]) -> String {
-        let (from, mut started, mut lines) = (&node.name, BTreeSet::new(), String::new());
-        let mut all = Vec::new();
-        for name in names {
-            all.extend(dependencies(node, name).into_iter().rev().chain([*name]));
-        }
-        all.retain(|name| started.insert(*name));
-        for name in all {
-            lines += "\n  ";
-            lines += &match self.client.give(name, ModuleCommand::Start, None).await {
-                Ok(()) => format!("{name} was started on {from} again, so that it can fail back"),
-                Err(why) => format!("{why}; to fail back, run: havre -H {from} start -m {name}"),
-            };
-        }
-        lines
-    }
-
-    /// Switches a failing application back as soon as the copies are in sync, so that it need not
-    /// use up its restarts first. A dependent follows the modules that it needs.
-    async fn take_back(&self, node: &NodeStatus, failed: &Successor) -> Result<String> {
-        let (name, other) = (&failed.status.name, self.client.clone().on_node(&failed.node));
-        let is_in_sync = |it: &ModuleStatus| has_reached(it, &[State::Prim]);
-        let has_left = |it: &ModuleStatus| !matches!(it.state, State::Prim | State::Alone);
-        let (seconds, mut lines) = (self.timeout_seconds.min(RESYNC_SECONDS), String::new());
-        for name in with_needed_mirrors(node, name) {
-            let last = self.watch(&other, name, seconds, |it| is_in_sync(it) || has_left(it));
-            if !is_in_sync(&last.await?) {
-                return Ok(lines);
-            }
-        }
-        let mut moved = leaders(node, name);
-        // Without its checkers, a dependent does not notice that its leaders have left.
-        if !moved.contains(&name.as_str())
-            && !other.module_status(name).await?.checks.switches.checker
-        {
-            moved.push(name);
-        }
-        for name in moved {
-            if has_reached(&self.client.module_status(name).await?, &[State::Second]) {
-                self.client.give(name, ModuleCommand::Swap, None).await?;
-                lines += &format!("\n  {name} is switching back to {}", node.name);
-            }
-        }
-        Ok(lines)
     }
 
     /// Waits until the checkers have seen the application work for as long as a drill demands.
