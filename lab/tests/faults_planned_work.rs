@@ -96,3 +96,11 @@ fn an_evacuation_outlives_its_daemon_and_brings_back_an_application_that_dies() 
     restart_daemon_after_takeover(&mut site);
     assert_taken_back(&site, &site.ended(evacuation).text);
 }
+
+#[test]
+fn the_evacuation_of_a_secondary_watches_an_application_that_has_just_started() {
+    let site = short_lived_on_node2("6");
+    site.commands(0, "swap -m db");
+    site.reaches(1, "db", &[State::Prim]);
+    assert_taken_back(&site, &site.refused(0, "evacuate"));
+}

@@ -191,9 +191,8 @@ impl NodeEvacuation {
     async fn leave(&self, name: &str, planned: &Departure) -> Result<Option<Successor>> {
         // Check again that the module can leave, because moving the previous modules may have taken
         // minutes.
-        let Some(departure) = self.settled_survey().await?.departure_of(name)? else {
-            return Ok(None);
-        };
+        let survey = self.settled_survey().await?;
+        let Some(departure) = survey.departure_of(name)? else { return Ok(None) };
         (self.report)(&format!("{name}: {departure}\n"))?;
         if departure == Departure::Drain {
             self.drain(name).await?;
@@ -205,7 +204,12 @@ impl NodeEvacuation {
         let here = self.watch(&self.client, name, self.timeout_seconds, stopped).await?;
         ensure!(stopped(&here), "{name} is still stopping: see `havre log -m {name}` there");
         // A dependent may have stopped serving while its dependency was moving.
-        let Departure::HandOver { to } = planned.min(&departure) else { return Ok(None) };
+        let Departure::HandOver { to } = planned.min(&departure) else {
+            // A drill or a switchover may only just have moved the application.
+            let unproven = survey.primary_elsewhere(name).filter(|(_, it)| it.checks.is_unproven);
+            return Ok(unproven
+                .map(|(node, it)| Successor { node: node.name.clone(), status: it.clone() }));
+        };
         match self
             .retry(self.retry_deadline(), lacks_daemon, || self.await_takeover(to, name))
             .await

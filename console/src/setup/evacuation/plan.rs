@@ -100,6 +100,10 @@ impl EvacuationSurvey {
         all.filter(|(_, module)| module.name == name && has_reached(module, states)).collect()
     }
 
+    pub(super) fn primary_elsewhere(&self, name: &str) -> Option<(&NodeStatus, &ModuleStatus)> {
+        self.elsewhere(name, &[State::Prim, State::Alone]).pop()
+    }
+
     /// Fails if an application keeps failing on another node, and may have to return to this one.
     pub(super) fn check_primaries(&self) -> Result<()> {
         let is_standby = |there: &&ModuleStatus| {
@@ -119,7 +123,7 @@ impl EvacuationSurvey {
     }
 
     pub(super) fn decide(&self, module: &ModuleStatus) -> Result<Option<Departure>, Obstacle> {
-        let primary = self.elsewhere(&module.name, &[State::Prim, State::Alone]).pop();
+        let primary = self.primary_elsewhere(&module.name);
         // A primary on another node needs a second vote, from this node or from the witness. This
         // node's daemon may be casting that vote even if the module is stopped here. So in every
         // state, check that the primary can do without this node's vote.
