@@ -36,7 +36,7 @@ use havre_runtime::api::routes::{Caller, RefusedRequest};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::schedule::keep;
+pub(crate) use self::{job::RESUME_LIMIT_MS, schedule::keep};
 pub use self::{
     record::{DrillOptions, DrillRecord, DrillStep, DrillStepResult},
     schedule::{DrillSchedule, DrillWeekday},

@@ -3,6 +3,7 @@
 use std::fs;
 
 use havre_core::status::State;
+use havre_runtime::api::client::AdminClient;
 
 use crate::{
     fault_support::{mirror, two_nodes},
@@ -103,4 +104,16 @@ fn the_evacuation_of_a_secondary_watches_an_application_that_has_just_started() 
     site.commands(0, "swap -m db");
     site.reaches(1, "db", &[State::Prim]);
     assert_taken_back(&site, &site.refused(0, "evacuate"));
+}
+
+#[test]
+fn a_console_that_was_restarted_during_an_evacuation_returns_the_node_to_service() {
+    let mut site = short_lived_on_node2("3");
+    site.says(0, "state -v", &["is protected"]);
+    let begin = async |client: AdminClient| {
+        client.post::<serde_json::Value>("/api/v1/evacuations/node1", &()).await
+    };
+    site.cluster.ask(0, begin).expect("it begins");
+    restart_daemon_after_takeover(&mut site);
+    site.reaches(0, "db", &[State::Second, State::Prim, State::Alone]);
 }

@@ -21,8 +21,8 @@ use crate::{
     words::Language,
 };
 
-/// A daemon that restarts completes its interrupted drill only if that drill is this recent.
-const RESUME_LIMIT_MS: u64 = 3_600_000;
+/// A daemon that restarts ends its interrupted drill or evacuation only if that is this recent.
+pub(crate) const RESUME_LIMIT_MS: u64 = 3_600_000;
 
 /// Returns why no drill of a module can begin now.
 pub(super) fn obstacle(status: &ClusterStatus, l: Language, name: &str) -> Option<String> {

@@ -28,6 +28,7 @@ use havre_core::{
 };
 use havre_runtime::api::client::{AdminClient, ClientError};
 
+pub(crate) use self::job::end_interrupted;
 pub use self::plan::{Departure, has_reached};
 use self::{failback::with_dependencies, plan::EvacuationSurvey};
 use crate::{

@@ -21,6 +21,7 @@ use havre_core::{
 };
 use havre_runtime::{
     api::routes::{Caller, RefusedRequest},
+    events::time::now_ms,
     system::tasks,
 };
 use schemars::JsonSchema;
@@ -36,6 +37,7 @@ use crate::{
     cluster_status::ClusterStatus,
     commands,
     context::{Console, ConsoleState},
+    drill::RESUME_LIMIT_MS,
     routes::{ApiOperation, RouteTable},
     settings::{SettingsRefusal, claim::HeldClaims},
     visit::AccountRole,
@@ -61,6 +63,16 @@ struct EvacuationRecord {
     /// The modules that were started on the node.
     modules: BTreeSet<String>,
     is_complete: bool,
+    /// Set while a console is at work.
+    #[serde(default)]
+    runner: Option<EvacuationRunner>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct EvacuationRunner {
+    node: String,
+    by: String,
+    began_ms: u64,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -189,6 +201,35 @@ pub(super) async fn begin(console: Arc<Console>, caller: Caller, node: String) -
     begun.await?
 }
 
+fn evacuation_of(console: &Console, by: &str, node: &str) -> NodeEvacuation {
+    NodeEvacuation {
+        client: console.client(node).on_behalf(by),
+        drain_seconds: DRAIN_SECONDS_DEFAULT,
+        timeout_seconds: TIMEOUT_SECONDS_DEFAULT,
+        report: |_| Ok(()),
+    }
+}
+
+/// Undoes the evacuations during which this daemon has died, because nobody has watched the moved
+/// applications.
+pub(crate) async fn end_interrupted(console: Arc<Console>) {
+    for node in console.nodes() {
+        let mut record = console.shared.get::<EvacuationRecord>(&key(node)).unwrap_or_default();
+        let Some(runner) = record.runner.take_if(|it| it.node == console.own_name()) else {
+            continue;
+        };
+        if now_ms().saturating_sub(runner.began_ms) < RESUME_LIMIT_MS {
+            let names: Vec<_> = record.modules.iter().map(String::as_str).collect();
+            let started = evacuation_of(&console, &runner.by, node).start_again(node, &names).await;
+            let why = format!("the daemon of {} was restarted meanwhile{started}", runner.node);
+            jobs().insert(node.clone(), EvacuationJob::Failed(why));
+        }
+        if let Err(error) = console.shared.set(&key(node), &record).await {
+            tracing::warn!(%error, "cannot store the record of an evacuation");
+        }
+    }
+}
+
 /// Takes `sender` when the evacuation has passed its checks.
 async fn claim_and_run<'a>(
     console: &'a Console,
@@ -208,12 +249,7 @@ async fn claim_and_run<'a>(
             })?;
         }
     }
-    let evacuation = NodeEvacuation {
-        client: console.client(node).on_behalf(&caller.0),
-        drain_seconds: DRAIN_SECONDS_DEFAULT,
-        timeout_seconds: TIMEOUT_SECONDS_DEFAULT,
-        report: |_| Ok(()),
-    };
+    let evacuation = evacuation_of(console, &caller.0, node);
     let work = async {
         let plan = evacuation.plan().await?;
         // An attempt that failed half-way has already stopped some of the modules.
@@ -221,19 +257,20 @@ async fn claim_and_run<'a>(
         let earlier = earlier.filter(|record| !record.is_complete || plan.departures.is_empty());
         let mut record = EvacuationRecord { is_complete: false, ..earlier.unwrap_or_default() };
         record.modules.extend(plan.departures.iter().map(|(name, _)| name.clone()));
+        let (own, by) = (console.own_name().to_owned(), caller.0.clone());
+        record.runner = Some(EvacuationRunner { node: own, by, began_ms: now_ms() });
         if !record.modules.is_empty() {
             console.shared.set(&key(node), &record).await?;
         }
         jobs().insert(node.to_owned(), EvacuationJob::Running);
         drop(sender.take().map(|sender| sender.send(Ok(()))));
-        evacuation.run(&plan).await?;
-        if !record.modules.is_empty() {
-            console
-                .shared
-                .set(&key(node), &EvacuationRecord { is_complete: true, ..record })
-                .await?;
+        let done = evacuation.run(&plan).await;
+        if record.modules.is_empty() {
+            return done;
         }
-        Ok(())
+        let ended = EvacuationRecord { is_complete: done.is_ok(), runner: None, ..record };
+        let stored = console.shared.set(&key(node), &ended).await;
+        done.and(stored.map_err(Into::into))
     };
     tokio::select! {
         done = work => done,
