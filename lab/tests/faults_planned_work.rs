@@ -117,3 +117,16 @@ fn a_console_that_was_restarted_during_an_evacuation_returns_the_node_to_service
     restart_daemon_after_takeover(&mut site);
     site.reaches(0, "db", &[State::Second, State::Prim, State::Alone]);
 }
+
+#[test]
+fn a_drill_fails_and_brings_back_a_dependent_whose_checkers_are_switched_off() {
+    need::root();
+    let site = dependent_mirrors();
+    site.says(0, "state -v -m front", &["is protected"]);
+    let drill = site.spawn(0, "drill -m db --yes --no-verify");
+    site.reaches(1, "front", &[State::Prim]);
+    site.does(1, "checker off -m front");
+    let output = site.ended(drill).text;
+    assert!(output.contains("the checks of front are switched off"), "{output}");
+    site.reaches(0, "front", &[State::Prim]);
+}
