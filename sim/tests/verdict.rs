@@ -616,3 +616,14 @@ fn a_secondary_that_has_said_nothing_since_its_stream_ended_is_not_called_resync
         pair.run_ms(1_000);
     }
 }
+
+#[test]
+fn a_start_proves_nothing_while_its_checker_cannot_run_a_probe() {
+    let mut pair = watched_pair("tcp");
+    report_failed_drill(&mut pair, A);
+    for (then, is_on_probation) in [("silent", true), ("works", false)] {
+        pair.play(&format!("check = 'a', of = 'tcp.app', do = '{then}'"));
+        pair.run_ms(25_000);
+        assert_eq!(pair.status(A).is_on_probation(), is_on_probation);
+    }
+}

@@ -146,6 +146,10 @@ impl Checker {
         self.running.is_some()
     }
 
+    pub(super) fn can_probe(&self) -> bool {
+        self.runs() && self.state != ResourceState::Unknown
+    }
+
     /// Returns whether a part of the application is down, and has been up at most for a moment.
     pub(super) fn has_started_in_vain(&self, now: Instant) -> bool {
         self.settings.class == CheckerClass::Prim
@@ -320,6 +324,9 @@ impl Checker {
     /// Records that the resource was set with `havre set`. If a checker program is running, its
     /// exit status will be ignored.
     pub fn note_resource_set(&mut self) {
+        if self.state == ResourceState::Unknown {
+            self.state = ResourceState::Init;
+        }
         if let Some(running) = self.running.as_mut() {
             (running.resource_set, running.is_late, running.is_confirming) = (true, false, false);
         }

@@ -68,7 +68,7 @@ impl Checks {
 
     /// Returns whether the running application has yet to work for as long as a drill demands.
     pub(super) fn is_unproven(&self) -> bool {
-        let is_watched = self.application_checkers().any(|it| it.runs() || self.disk_stalls);
+        let is_watched = self.application_checkers().any(|it| it.can_probe() || self.disk_stalls);
         self.classes.prim && is_watched && (!self.has_had_last_look || self.is_confirming())
     }
 
@@ -76,9 +76,9 @@ impl Checks {
         self.checkers.iter().filter(|it| it.settings().watches_application())
     }
 
-    /// Returns whether the application has checkers, but none of them runs.
+    /// Returns whether the application has checkers, but none of them can probe it.
     fn is_unwatched(&self) -> bool {
-        self.application_checkers().map(Checker::runs).max() == Some(false)
+        self.application_checkers().map(Checker::can_probe).max() == Some(false)
     }
 
     /// Returns the checkers whose first probe is still running.
