@@ -53,7 +53,9 @@ use self::{
 };
 
 pub use self::{
-    command::ChecksCommand, neighbours::NeighbourRole, probation::DRILL_DETECTOR,
+    command::ChecksCommand,
+    neighbours::{NeighbourRole, TakeoverChance},
+    probation::DRILL_DETECTOR,
     repair::RefusedRepairs,
 };
 
@@ -181,7 +183,7 @@ pub struct Checks {
     tries: BTreeMap<usize, RepeatedRepairs>,
     /// The monitored mirrors that have been secondary on this node since they last served here, and
     /// whether each could take over.
-    following: BTreeMap<String, bool>,
+    following: BTreeMap<String, TakeoverChance>,
     classes: RunningClasses,
     posture: ModuleActivity,
     peer_heard: bool,

@@ -303,8 +303,9 @@ impl Module {
         let role = match &self.kind {
             _ if classes.prim || classes.both && !classes.second => NeighbourRole::Serves,
             MirrorOrFarm::Mirror(pair) if can_follow && pair.shown().0 == State::Second => {
-                let can_take_over = pair.can_take_over() && self.watch.dependencies_can_take_over();
-                NeighbourRole::Follows { can_take_over }
+                NeighbourRole::Follows(
+                    pair.takeover_chance().min(self.watch.chance_of_dependencies()),
+                )
             }
             _ if matches!(self.shown(), (State::Alone | State::Prim, Phase::Transient)) => {
                 NeighbourRole::Starts

@@ -4,12 +4,13 @@
 use std::time::Duration;
 
 use havre_core::{
+    checks::DRILL_DETECTOR,
     checks_record::MaintenanceSwitch,
     config::{
         checker::{CheckerKind, ModuleChecker},
         module::{CheckAction, CheckerClass, CheckerConfig, ModuleConfig, StartFailure},
     },
-    effect::{Command, ModuleCommand},
+    effect::{Command, ModuleCommand, RestartLimitCommand},
     event::EventKind,
     ids::ModuleId,
     module::ModuleSetup,
@@ -377,5 +378,43 @@ fn a_dependent_that_fails_again_after_a_drill_moves_once_with_its_dependency() {
     pair.play(
         "after = '3s', check = 'b', of = 'proc.app', do = 'fails'
          hold = 'm2 b PRIM Ready', for = '30s'",
+    );
+}
+
+#[test]
+fn a_dependent_that_has_failed_on_both_nodes_is_tried_on_the_other_node_again() {
+    let mut pair = dependent_pair();
+    pair.play(
+        "load = 'off'
+         script = 'b', fault = 'start fails'
+         script = 'a', fault = 'start fails', times = 99
+         order = 'a', module = 'm2', do = 'swap'
+         expect = 'm2 b PRIM Ready', within = '10s'
+         expect = 'm2 a PRIM Ready', within = '20s'
+         hold = 'm2 a PRIM Ready', for = '4min'
+         expect = 'm2 b PRIM Ready, b runs', within = '100s'",
+    );
+}
+
+#[test]
+fn a_dependency_is_tried_again_on_the_only_node_where_its_dependent_can_run() {
+    let mut pair = TestCluster::new(dependent_setup(&["plain"]));
+    let module = ModuleId(3);
+    for host in [A, B] {
+        let mut needed = plain(&pair, 200);
+        needed.config.checks.checkers.clear();
+        pair.install(host, module, needed);
+        pair.run_ms(200);
+        pair.ask(host, Command::Module { module, command: ModuleCommand::Start });
+    }
+    pair.run_ms(10_000);
+    let mut pair = paired(pair);
+    let verb = RestartLimitCommand::Increment { by: DRILL_DETECTOR.into() };
+    pair.ask(B, Command::Loop { module, verb });
+    pair.play(
+        "load = 'off'
+         order = 'a', do = 'stop'
+         hold = 'b idle', for = '4min'
+         expect = 'b runs', within = '100s'",
     );
 }

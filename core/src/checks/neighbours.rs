@@ -17,12 +17,21 @@ use crate::{
 pub enum NeighbourRole {
     Serves,
     /// The module is secondary. Only mirrors are told of this role.
-    Follows {
-        can_take_over: bool,
-    },
+    Follows(TakeoverChance),
     /// The module is becoming primary. A mirror that has followed it stays ready to start.
     Starts,
     None,
+}
+
+/// Whether a secondary could take its application over.
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize,
+)]
+pub enum TakeoverChance {
+    None,
+    /// Its last start has failed, and only another try can tell whether the cause is gone.
+    Doubtful,
+    Good,
 }
 
 fn neighbour_of(checker: &Checker) -> Option<&str> {
@@ -43,8 +52,8 @@ impl Checks {
     ) {
         match role {
             NeighbourRole::Serves => drop(self.following.remove(module)),
-            NeighbourRole::Follows { can_take_over } => {
-                self.following.insert(module.to_owned(), can_take_over);
+            NeighbourRole::Follows(chance) => {
+                self.following.insert(module.to_owned(), chance);
             }
             NeighbourRole::Starts | NeighbourRole::None => {}
         }
@@ -84,8 +93,9 @@ impl Checks {
         settled.map(|it| it.settings().resource.to_string()).collect()
     }
 
-    pub fn dependencies_can_take_over(&self) -> bool {
-        self.dependencies().all(|name| self.following.get(name) != Some(&false))
+    pub fn chance_of_dependencies(&self) -> TakeoverChance {
+        let chances = self.dependencies().filter_map(|name| self.following.get(name).copied());
+        chances.min().unwrap_or(TakeoverChance::Good)
     }
 
     /// Returns why the application must not start, if a module that it needs serves elsewhere.

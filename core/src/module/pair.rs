@@ -11,6 +11,7 @@ mod configure;
 use std::{net::IpAddr, time::Duration};
 
 use crate::{
+    checks::TakeoverChance,
     effect::{Effect, Outcome, Route},
     event::{Event, EventKind},
     ids::{LinkId, ModuleId, NodeId, OpId},
@@ -208,8 +209,8 @@ impl MirrorModule {
         }
     }
 
-    pub fn can_take_over(&self) -> bool {
-        self.mirror.can_take_over()
+    pub fn takeover_chance(&self) -> TakeoverChance {
+        self.mirror.takeover_chance()
     }
 
     pub fn need_as_dependent(&self) -> mirror::DependentNeed {

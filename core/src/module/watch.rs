@@ -178,8 +178,8 @@ impl ModuleChecks {
         self.starts
     }
 
-    pub fn dependencies_can_take_over(&self) -> bool {
-        self.checks.dependencies_can_take_over()
+    pub fn chance_of_dependencies(&self) -> checks::TakeoverChance {
+        self.checks.chance_of_dependencies()
     }
 
     pub fn complete(&self, now: Instant, status: &mut ModuleStatus) {

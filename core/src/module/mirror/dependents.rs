@@ -12,7 +12,7 @@ use super::{
     placement::{DOUBTFUL_DELAY, HANDICAP_DELAY, comparison},
 };
 use crate::{
-    checks::NeighbourRole,
+    checks::{NeighbourRole, TakeoverChance},
     event::{EventKind, ModuleAction},
     machine::Out,
     module::runner::ModuleKind,
@@ -43,8 +43,10 @@ const REUNION_DELAY: Duration = Duration::from_secs(15);
 pub enum DependentNeed {
     #[default]
     Anywhere,
-    /// The dependent is down, but may yet start on the peer, or has failed on this node before.
+    /// The dependent is down, but may yet start on the peer.
     PerhapsThisNode,
+    /// The peer has given the dependent up, but a start of it or of a dependency has failed here.
+    AnotherTry,
     /// The dependent is down because its dependencies run on different nodes.
     EitherNode,
     /// The peer has a full disk or a dead network, which only the dependent suffers from.
@@ -59,11 +61,15 @@ impl DependentNeed {
     /// Adjusts the need to what all of the dependent's dependencies do on this node.
     #[must_use]
     pub fn among(self, dependencies: &[NeighbourRole]) -> Self {
-        let is_futile = dependencies.contains(&NeighbourRole::Follows { can_take_over: false });
+        let has = |chance| dependencies.contains(&NeighbourRole::Follows(chance));
         match self {
             Self::Peer | Self::RoomOnlyHere => self,
-            _ if is_futile => Self::Anywhere,
-            Self::PerhapsThisNode if dependencies.contains(&NeighbourRole::Serves) => {
+            _ if has(TakeoverChance::None) => Self::Anywhere,
+            Self::ThisNode | Self::AnotherTry if has(TakeoverChance::Doubtful) => Self::AnotherTry,
+            _ if has(TakeoverChance::Doubtful) => Self::Anywhere,
+            Self::PerhapsThisNode | Self::AnotherTry
+                if dependencies.contains(&NeighbourRole::Serves) =>
+            {
                 Self::EitherNode
             }
             _ => self,
@@ -74,7 +80,13 @@ impl DependentNeed {
 impl Mirror {
     /// In a chain, a mirror also passes on what its own dependents need.
     pub fn need_as_dependent(&self) -> DependentNeed {
-        self.own_need().max(self.need_of_dependents)
+        let is_tried = self.need_of_dependents == DependentNeed::AnotherTry
+            && self.takeover_chance() == TakeoverChance::Doubtful;
+        if is_tried {
+            self.need_of_dependents
+        } else {
+            self.own_need().max(self.need_of_dependents)
+        }
     }
 
     fn own_need(&self) -> DependentNeed {
@@ -97,12 +109,14 @@ impl Mirror {
             && self.up_to_date()
             && !(self.lineage().peer_in_sync || self.application || peer.serving)
             && self.mode != MirrorMode::Stopped;
-        let is_fit = self.can_take_over() && self.storage.lack_of_room().is_none();
+        let is_fit =
+            self.takeover_chance() == TakeoverChance::Good && self.storage.lack_of_room().is_none();
         let fails_there = peer.fitness.is_some_and(|it| it.start == StartOutlook::Futile);
         match is_stranded {
             _ if fails_there && is_fit && !self.clients.seems_cut_off() => DependentNeed::ThisNode,
             true if is_peer_out && !self.has_failed_takeover() => DependentNeed::ThisNode,
             _ if (has_only_copy || is_fit) && self.is_better_off(peer) => DependentNeed::BetterHere,
+            true if is_peer_out => DependentNeed::AnotherTry,
             true => DependentNeed::PerhapsThisNode,
             false if has_only_copy => DependentNeed::PerhapsThisNode,
             false if peer.state != State::Stop && !is_fit => DependentNeed::Peer,
@@ -131,12 +145,16 @@ impl Mirror {
             DependentNeed::ThisNode => MOVE_DELAY,
             DependentNeed::BetterHere => HANDICAP_DELAY,
             DependentNeed::EitherNode => turn,
+            // Each retry of the peer interrupts this need, so the pause counts from the last move.
+            DependentNeed::AnotherTry => {
+                DOUBTFUL_DELAY.saturating_sub(since.since(self.runner.since)).max(HANDICAP_DELAY)
+            }
             DependentNeed::PerhapsThisNode => DOUBTFUL_DELAY,
             DependentNeed::Anywhere | DependentNeed::Peer | DependentNeed::RoomOnlyHere => return,
         };
         // While this application is starting, its dependents are rightly down.
         let may_move = self.summary().is_some_and(|it| it.phase == Phase::Ready && it.failover)
-            && self.can_take_over()
+            && self.takeover_chance() != TakeoverChance::None
             && self.handicap().is_none()
             && self.dependency.is_none();
         if may_move && now >= since + delay {

@@ -11,7 +11,7 @@ use super::{
     DependentNeed, FollowingProgress, Mirror, MirrorAction, MirrorMode, SecondaryProgress,
 };
 use crate::{
-    checks::ModuleCall,
+    checks::{ModuleCall, TakeoverChance},
     event::{Actor, Cause, EventKind, ModuleAction},
     ids::NodeId,
     machine::Out,
@@ -69,14 +69,16 @@ impl Mirror {
             && self.handicap().is_some()
     }
 
-    /// Returns whether this node is a secondary that knows of nothing that would prevent a
-    /// failover.
-    pub fn can_take_over(&self) -> bool {
-        self.mode == MirrorMode::Secondary { data: FollowingProgress::Ready }
+    pub fn takeover_chance(&self) -> TakeoverChance {
+        let is_ready = self.mode == MirrorMode::Secondary { data: FollowingProgress::Ready }
             && self.settings.failover
             && self.is_healthy()
-            && !self.has_failed_takeover()
-            && self.no_address.is_none()
+            && self.no_address.is_none();
+        match is_ready {
+            true if !self.has_failed_takeover() => TakeoverChance::Good,
+            true if self.settings.retries => TakeoverChance::Doubtful,
+            _ => TakeoverChance::None,
+        }
     }
 
     fn start_outlook(&self) -> StartOutlook {
