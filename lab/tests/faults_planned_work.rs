@@ -18,7 +18,7 @@ fn a_failed_evacuation_brings_a_dependent_back_together_with_its_dependency() {
     let site = dependent_mirrors();
     fs::write(site.cluster.state_dir(1).join("broken"), "").expect("writes");
     let output = site.refused(0, "evacuate");
-    assert!(output.contains("db was started on node1 again"), "{output}");
+    assert!(output.contains("front does not run on node2"), "{output}");
     site.reaches(0, "front", &[State::Alone, State::Prim]);
 }
 
@@ -51,7 +51,7 @@ fn a_drill_moves_and_checks_a_dependent_together_with_its_dependency() {
 }
 
 /// Returns a mirror whose application runs on node1, and dies after `life` seconds on node2.
-fn short_lived_on_node2(life: &str) -> OperatedCluster {
+fn short_lived_on_node2(life: &str, default_primary: &str) -> OperatedCluster {
     need::root();
     let mut site = OperatedCluster::build(|place| {
         let own = place.join("data");
@@ -59,6 +59,8 @@ fn short_lived_on_node2(life: &str) -> OperatedCluster {
         let mut module = mirror(&own.join("files"), &[("start_prim", start)]);
         let checker = r#"<errd><proc name="sleep" argregex="0123" class="prim" action="restart"/>"#;
         module.name = "db".into();
+        let service = format!(r#"<service defaultprim="{default_primary}""#);
+        module.userconfig = module.userconfig.replace("<service", &service);
         module.userconfig =
             module.userconfig.replace("</service>", &format!("{checker}</errd></service>"));
         two_nodes(&own, vec![module])
@@ -78,7 +80,6 @@ fn short_lived_on_node2(life: &str) -> OperatedCluster {
 #[track_caller]
 fn assert_taken_back(site: &OperatedCluster, output: &str) {
     assert!(output.contains("db has not kept running on node2"), "{output}");
-    assert!(output.contains("db is switching back to node1"), "{output}");
     site.reaches(0, "db", &[State::Prim]);
     assert!(site.status(1, "db").is_on_probation());
 }
@@ -92,7 +93,7 @@ fn restart_daemon_after_takeover(site: &mut OperatedCluster) {
 
 #[test]
 fn an_evacuation_outlives_its_daemon_and_brings_back_an_application_that_dies() {
-    let mut site = short_lived_on_node2("3");
+    let mut site = short_lived_on_node2("3", "node1");
     let evacuation = site.spawn(0, "evacuate");
     restart_daemon_after_takeover(&mut site);
     assert_taken_back(&site, &site.ended(evacuation).text);
@@ -100,7 +101,7 @@ fn an_evacuation_outlives_its_daemon_and_brings_back_an_application_that_dies() 
 
 #[test]
 fn the_evacuation_of_a_secondary_watches_an_application_that_has_just_started() {
-    let site = short_lived_on_node2("6");
+    let site = short_lived_on_node2("6", "alone");
     site.commands(0, "swap -m db");
     site.reaches(1, "db", &[State::Prim]);
     assert_taken_back(&site, &site.refused(0, "evacuate"));
@@ -108,7 +109,7 @@ fn the_evacuation_of_a_secondary_watches_an_application_that_has_just_started() 
 
 #[test]
 fn a_console_that_was_restarted_during_an_evacuation_returns_the_node_to_service() {
-    let mut site = short_lived_on_node2("3");
+    let mut site = short_lived_on_node2("3", "node1");
     site.says(0, "state -v", &["is protected"]);
     let begin = async |client: AdminClient| {
         client.post::<serde_json::Value>("/api/v1/evacuations/node1", &()).await
@@ -129,4 +130,14 @@ fn a_drill_fails_and_brings_back_a_dependent_whose_checkers_are_switched_off() {
     let output = site.ended(drill).text;
     assert!(output.contains("the checks of front are switched off"), "{output}");
     site.reaches(0, "front", &[State::Prim]);
+}
+
+#[test]
+fn an_evacuation_that_is_killed_leaves_the_node_able_to_take_the_application_back() {
+    let site = short_lived_on_node2("3", "alone");
+    let mut evacuation = site.spawn(0, "evacuate");
+    site.reaches(1, "db", &[State::Prim, State::Alone]);
+    evacuation.kill().expect("it runs");
+    assert!(!site.ended(evacuation).ok);
+    site.reaches(0, "db", &[State::Prim, State::Alone]);
 }

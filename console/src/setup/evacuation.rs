@@ -1,18 +1,18 @@
 //! Evacuation: moves all applications off a node, so that the node can be rebooted or repaired.
 //! `havre evacuate`, the console's page and the API all use these steps.
 //!
-//! A primary is stopped instead of switched over. Its secondary takes over in both cases. But a
-//! switchover would leave the module running on the evacuated node, and with `defaultprim` that
-//! node could then take the application back.
+//! The applications move one at a time. If the other node turns out to be unable to start them,
+//! only one is affected. They must then keep working for a while, before the modules stop here. An
+//! evacuation that is interrupted therefore leaves no application alone on an unproved node.
 //!
-//! The modules leave one at a time. If the other node turns out to be unable to start applications,
-//! only one application is affected. Finally, the moved applications must keep working for a while.
-//! After any failure, their modules are started again on the evacuated node.
+//! If `defaultprim` would undo a switchover, the primaries are stopped instead. After any failure,
+//! the moved modules are started again on the evacuated node.
 
 mod failback;
 mod job;
 mod page;
 mod plan;
+mod switchover;
 mod words;
 
 use std::{
@@ -24,7 +24,7 @@ use anyhow::{Context, Result, bail, ensure};
 use havre_core::{
     checks::settings::PROOF_TIME_MAX,
     effect::ModuleCommand,
-    status::{DrainState, ModuleStatus, NodeStatus, RefusalCode, State},
+    status::{DrainState, ModuleStatus, NodeStatus, Phase, RefusalCode, State},
 };
 use havre_runtime::api::client::{AdminClient, ClientError};
 
@@ -42,6 +42,8 @@ const POLL: Duration = Duration::from_millis(100);
 /// If the node cannot be evacuated yet, keep trying for this long. A module may have only just
 /// started, and the nodes need a moment to learn each other's state.
 const SETTLING_LIMIT: Duration = Duration::from_secs(3);
+/// How long a primary may still report its role after it has accepted a switchover.
+const SWITCHOVER_DELAY_MAX: Duration = Duration::from_secs(15);
 /// How long a daemon may need to restart, or a module to finish a stop that is to be undone.
 const RETRY_SECONDS: u64 = 120;
 const RETRY_PERIOD: Duration = Duration::from_secs(1);
@@ -78,6 +80,14 @@ struct Successor {
     status: ModuleStatus,
 }
 
+impl Successor {
+    /// Returns the primary on another node, if its application has only just started.
+    fn unproven(survey: &EvacuationSurvey, name: &str) -> Option<Self> {
+        let (node, status) = survey.primary_elsewhere(name)?;
+        status.checks.is_unproven.then(|| Self { node: node.name.clone(), status: status.clone() })
+    }
+}
+
 fn log_advice(node: &str, module: &str) -> String {
     format!("\n  see why: havre -H {node} log -m {module}")
 }
@@ -105,6 +115,8 @@ impl NodeEvacuation {
     pub async fn run(&self, plan: &EvacuationPlan) -> Result<()> {
         let node = &plan.before.name;
         let emptied = async {
+            self.check_earlier_moves().await?;
+            self.switch_over(plan).await?;
             let (mut successors, mut moved) = (Vec::new(), Vec::new());
             for (name, planned) in &plan.departures {
                 let left = self.leave(name, planned).await;
@@ -120,22 +132,39 @@ impl NodeEvacuation {
                     }
                 }
             }
-            // One application may die while a later one is being watched.
-            for successor in successors.iter().chain(&successors) {
-                let until = self.retry_deadline() + PROOF_TIME_MAX;
-                let proof = self.retry(until, lacks_daemon, || self.await_proof(successor));
-                if let Err(failure) = proof.await {
-                    let advice = log_advice(&successor.node, &successor.status.name);
-                    let started = self.start_again(node, &moved).await;
-                    let taken = self.take_back(&plan.before, successor).await;
-                    let taken = taken.unwrap_or_else(|why| format!("\n  no switchover: {why:#}"));
-                    bail!("{failure:#}{advice}{started}{taken}");
-                }
-            }
+            self.prove(&plan.before, &successors, &moved).await?;
             let left = self.settled_survey().await?.departures()?;
             left.first().map_or(Ok(()), |(name, _)| bail!("{name} was started meanwhile"))
         };
         emptied.await.with_context(|| format!("do not reboot {node} yet"))
+    }
+
+    /// Watches the moved applications. If one fails, the modules `stopped` are started again.
+    async fn prove(&self, node: &NodeStatus, all: &[Successor], stopped: &[&str]) -> Result<()> {
+        // One application may die while a later one is being watched.
+        for successor in all.iter().chain(all) {
+            let until = self.retry_deadline() + PROOF_TIME_MAX;
+            let proof = self.retry(until, lacks_daemon, || self.await_proof(successor));
+            if let Err(failure) = proof.await {
+                let (to, name) = (&successor.node, &successor.status.name);
+                let sequel = self.fail_back(node, to, name, stopped).await;
+                bail!("{failure:#}{sequel}");
+            }
+        }
+        Ok(())
+    }
+
+    /// Watches the applications of stopped modules, which an interrupted evacuation may have moved.
+    async fn check_earlier_moves(&self) -> Result<()> {
+        let survey = self.survey().await?;
+        for module in survey.own.modules.iter().filter(|it| it.stays_stopped()) {
+            if let Some(successor) = Successor::unproven(&survey, &module.name)
+                && let Err(failure) = self.await_proof(&successor).await
+            {
+                bail!("{failure:#}\n  to fail back, run: havre -H {} start --all", survey.own.name);
+            }
+        }
+        Ok(())
     }
 
     fn retry_deadline(&self) -> Instant {
@@ -206,15 +235,9 @@ impl NodeEvacuation {
         ensure!(stopped(&here), "{name} is still stopping: see `havre log -m {name}` there");
         // A dependent may have stopped serving while its dependency was moving.
         let Departure::HandOver { to } = planned.min(&departure) else {
-            // A drill or a switchover may only just have moved the application.
-            let unproven = survey.primary_elsewhere(name).filter(|(_, it)| it.checks.is_unproven);
-            return Ok(unproven
-                .map(|(node, it)| Successor { node: node.name.clone(), status: it.clone() }));
+            return Ok(Successor::unproven(&survey, name));
         };
-        match self
-            .retry(self.retry_deadline(), lacks_daemon, || self.await_takeover(to, name))
-            .await
-        {
+        match self.await_takeover(to, name, &[State::Alone]).await {
             Ok(status) => {
                 (self.report)(&format!("{name}: runs on {to}\n"))?;
                 if is_unchecked(&status) {
@@ -252,11 +275,18 @@ impl NodeEvacuation {
         Ok(())
     }
 
-    async fn await_takeover(&self, to: &str, name: &str) -> Result<ModuleStatus> {
-        let serves = |module: &ModuleStatus| has_reached(module, &[State::Alone]);
-        let ended = |module: &ModuleStatus| serves(module) || has_reached(module, &[State::Stop]);
-        let other = self.client.clone().on_node(to);
-        let there = self.watch(&other, name, self.timeout_seconds, ended).await?;
+    async fn await_takeover(&self, to: &str, name: &str, states: &[State]) -> Result<ModuleStatus> {
+        let (other, begun) = (self.client.clone().on_node(to), Instant::now());
+        let serves = |module: &ModuleStatus| has_reached(module, states);
+        let has_returned = |module: &ModuleStatus| {
+            let mut peers = module.peers.iter().filter(|it| it.alive).filter_map(|it| it.state);
+            begun.elapsed() > SWITCHOVER_DELAY_MAX
+                && peers.any(|it| matches!(it, (State::Prim | State::Alone, Phase::Ready)))
+        };
+        let ended =
+            |it: &ModuleStatus| serves(it) || has_reached(it, &[State::Stop]) || has_returned(it);
+        let watch = || self.watch(&other, name, self.timeout_seconds, ended);
+        let there = self.retry(self.retry_deadline(), lacks_daemon, watch).await?;
         ensure!(
             serves(&there) && there.failed_script.is_none(),
             "{name} does not run on {to}, where it is {} {}: {}",

@@ -32,8 +32,7 @@ pub(super) fn of_configurations(shop: &mut Shop) {
 
 pub(super) fn of_an_application_that_cannot_move(shop: &mut Shop) {
     shop.give(1, "rm /usr/bin/redis-server");
-    let back = "shop was started on node1 again";
-    shop.refuses(0, "havre evacuate", &["do not reboot node1", "does not run on node2", back]);
+    shop.refuses(0, "havre evacuate", &["do not reboot node1", "does not run on node2"]);
     assert_eq!(shop.states(0)[1], State::Up, "the farm was left alone");
     shop.give(0, "havre waitstate -m shop PRIM --timeout 120");
     shop.serves();

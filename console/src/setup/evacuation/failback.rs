@@ -8,7 +8,7 @@ use havre_core::{
     status::{ModuleStatus, NodeStatus, Phase, State},
 };
 
-use super::{NodeEvacuation, Successor, has_reached};
+use super::{NodeEvacuation, has_reached, log_advice};
 use crate::cluster_status::groups::{dependencies, leaders, with_needed_mirrors};
 
 /// After a longer resync, the checkers and the restart limit bring a failing application back.
@@ -22,6 +22,20 @@ pub(super) fn with_dependencies<'a>(node: &'a NodeStatus, names: &[&'a str]) -> 
 }
 
 impl NodeEvacuation {
+    /// Brings back the application `name`, which has failed on `to`, and describes what was done.
+    pub(super) async fn fail_back(
+        &self,
+        node: &NodeStatus,
+        to: &str,
+        name: &str,
+        stopped: &[&str],
+    ) -> String {
+        let started = self.start_again(&node.name, stopped).await;
+        let taken = self.take_back(node, to, name).await;
+        let taken = taken.unwrap_or_else(|why| format!("\n  no switchover: {why:#}"));
+        format!("{}{started}{taken}", log_advice(to, name))
+    }
+
     /// Starts modules on the node that they have left, and returns one line for each.
     pub(super) async fn start_again(&self, node: &str, names: &[&str]) -> String {
         let (until, mut lines) = (self.retry_deadline(), String::new());
@@ -49,8 +63,8 @@ impl NodeEvacuation {
 
     /// Switches a failing application back as soon as the copies are in sync, so that it need not
     /// use up its restarts first. A dependent follows the modules that it needs.
-    pub(super) async fn take_back(&self, node: &NodeStatus, failed: &Successor) -> Result<String> {
-        let (name, other) = (&failed.status.name, self.client.clone().on_node(&failed.node));
+    async fn take_back(&self, node: &NodeStatus, to: &str, name: &str) -> Result<String> {
+        let other = self.client.clone().on_node(to);
         let is_in_sync = |it: &ModuleStatus| has_reached(it, &[State::Prim]);
         let has_left = |it: &ModuleStatus| !matches!(it.state, State::Prim | State::Alone);
         let (seconds, mut lines) = (self.timeout_seconds.min(RESYNC_SECONDS), String::new());
@@ -62,9 +76,7 @@ impl NodeEvacuation {
         }
         let mut moved = leaders(node, name);
         // Without its checkers, a dependent does not notice that its leaders have left.
-        if !moved.contains(&name.as_str())
-            && !other.module_status(name).await?.checks.switches.checker
-        {
+        if !moved.contains(&name) && !other.module_status(name).await?.checks.switches.checker {
             moved.push(name);
         }
         for name in moved {
