@@ -46,6 +46,8 @@ const SETTLING_LIMIT: Duration = Duration::from_secs(3);
 const SWITCHOVER_DELAY_MAX: Duration = Duration::from_secs(15);
 /// How long a daemon may need to restart, or a module to finish a stop that is to be undone.
 const RETRY_SECONDS: u64 = 120;
+/// The same for the daemon of the other node, which is more likely to be dead.
+const PEER_RESTART_LIMIT: Duration = Duration::from_secs(15);
 const RETRY_PERIOD: Duration = Duration::from_secs(1);
 /// The interval between two progress lines.
 const PROGRESS_PERIOD: Duration = Duration::from_secs(5);
@@ -100,6 +102,10 @@ fn lacks_daemon(error: &anyhow::Error) -> bool {
     })
 }
 
+fn lacks_peer(error: &anyhow::Error) -> bool {
+    error.downcast_ref().and_then(ClientError::code) == Some(RefusalCode::NodeUnreachable)
+}
+
 impl NodeEvacuation {
     /// Fails unless every application can continue on another node. Changes nothing.
     pub async fn plan(&self) -> Result<EvacuationPlan> {
@@ -145,7 +151,15 @@ impl NodeEvacuation {
         for successor in all.iter().chain(all) {
             let until = self.retry_deadline() + PROOF_TIME_MAX;
             let proof = self.retry(until, lacks_daemon, || self.await_proof(successor));
-            if let Err(failure) = proof.await {
+            let mut proof = proof.await;
+            // A secondary can afford to wait for the other daemon, because it fails over by itself.
+            if stopped.is_empty() && proof.as_ref().is_err_and(lacks_peer) {
+                let until = Instant::now() + PEER_RESTART_LIMIT;
+                proof = self
+                    .retry(until, lacks_peer, || self.await_proof_after_restart(successor))
+                    .await;
+            }
+            if let Err(failure) = proof {
                 let (to, name) = (&successor.node, &successor.status.name);
                 let sequel = self.fail_back(node, to, name, stopped).await;
                 bail!("{failure:#}{sequel}");
@@ -273,6 +287,15 @@ impl NodeEvacuation {
             last.checks.is_unproven || is_silenced || is_unchecked(&last) && last.is_on_probation();
         ensure!(runs(&last) && !is_in_doubt, failure);
         Ok(())
+    }
+
+    /// A new daemon counts the starts from zero.
+    async fn await_proof_after_restart(
+        &self,
+        Successor { node, status }: &Successor,
+    ) -> Result<()> {
+        let status = self.await_takeover(node, &status.name, &[State::Prim, State::Alone]).await?;
+        self.await_proof(&Successor { node: node.clone(), status }).await
     }
 
     async fn await_takeover(&self, to: &str, name: &str, states: &[State]) -> Result<ModuleStatus> {

@@ -113,7 +113,8 @@ impl EvacuationSurvey {
             for there in node.modules.iter().filter(is_standby) {
                 ensure!(
                     !(there.is_on_probation() && matches!(there.state, State::Prim | State::Alone)),
-                    "{} did not keep running on {}: try again when a start there has lasted",
+                    "{} did not keep running on {}: try again when a start there has lasted, or \
+                     move it back with `havre swap`",
                     there.name,
                     node.name
                 );
