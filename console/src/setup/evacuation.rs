@@ -12,6 +12,7 @@ mod failback;
 mod job;
 mod page;
 mod plan;
+mod proof;
 mod switchover;
 mod words;
 
@@ -22,7 +23,6 @@ use std::{
 
 use anyhow::{Context, Result, bail, ensure};
 use havre_core::{
-    checks::settings::PROOF_TIME_MAX,
     effect::ModuleCommand,
     status::{DrainState, ModuleStatus, NodeStatus, Phase, RefusalCode, State},
 };
@@ -30,11 +30,8 @@ use havre_runtime::api::client::{AdminClient, ClientError};
 
 pub(crate) use self::job::end_interrupted;
 pub use self::plan::{Departure, has_reached};
-use self::{failback::with_dependencies, plan::EvacuationSurvey};
-use crate::{
-    cluster_status::{has_silenced_failure, is_unchecked},
-    routes::RouteTable,
-};
+use self::{failback::with_dependencies, plan::EvacuationSurvey, proof::Successor};
+use crate::{cluster_status::is_unchecked, routes::RouteTable};
 
 pub const DRAIN_SECONDS_DEFAULT: u64 = 60;
 pub const TIMEOUT_SECONDS_DEFAULT: u64 = 900;
@@ -46,8 +43,6 @@ const SETTLING_LIMIT: Duration = Duration::from_secs(3);
 const SWITCHOVER_DELAY_MAX: Duration = Duration::from_secs(15);
 /// How long a daemon may need to restart, or a module to finish a stop that is to be undone.
 const RETRY_SECONDS: u64 = 120;
-/// The same for the daemon of the other node, which is more likely to be dead.
-const PEER_RESTART_LIMIT: Duration = Duration::from_secs(15);
 const RETRY_PERIOD: Duration = Duration::from_secs(1);
 /// The interval between two progress lines.
 const PROGRESS_PERIOD: Duration = Duration::from_secs(5);
@@ -75,21 +70,6 @@ pub struct EvacuationPlan {
     pub departures: Vec<(String, Departure)>,
 }
 
-/// A node that has yet to prove that it can run an application alone.
-struct Successor {
-    node: String,
-    /// The module's status on that node when the application was left to it.
-    status: ModuleStatus,
-}
-
-impl Successor {
-    /// Returns the primary on another node, if its application has only just started.
-    fn unproven(survey: &EvacuationSurvey, name: &str) -> Option<Self> {
-        let (node, status) = survey.primary_elsewhere(name)?;
-        status.checks.is_unproven.then(|| Self { node: node.name.clone(), status: status.clone() })
-    }
-}
-
 fn log_advice(node: &str, module: &str) -> String {
     format!("\n  see why: havre -H {node} log -m {module}")
 }
@@ -100,10 +80,6 @@ fn lacks_daemon(error: &anyhow::Error) -> bool {
         matches!(it, ClientError::NotRunning(_) | ClientError::Silent)
             || it.code() == Some(RefusalCode::Unavailable)
     })
-}
-
-fn lacks_peer(error: &anyhow::Error) -> bool {
-    error.downcast_ref().and_then(ClientError::code) == Some(RefusalCode::NodeUnreachable)
 }
 
 impl NodeEvacuation {
@@ -143,42 +119,6 @@ impl NodeEvacuation {
             left.first().map_or(Ok(()), |(name, _)| bail!("{name} was started meanwhile"))
         };
         emptied.await.with_context(|| format!("do not reboot {node} yet"))
-    }
-
-    /// Watches the moved applications. If one fails, the modules `stopped` are started again.
-    async fn prove(&self, node: &NodeStatus, all: &[Successor], stopped: &[&str]) -> Result<()> {
-        // One application may die while a later one is being watched.
-        for successor in all.iter().chain(all) {
-            let until = self.retry_deadline() + PROOF_TIME_MAX;
-            let proof = self.retry(until, lacks_daemon, || self.await_proof(successor));
-            let mut proof = proof.await;
-            // A secondary can afford to wait for the other daemon, because it fails over by itself.
-            if stopped.is_empty() && proof.as_ref().is_err_and(lacks_peer) {
-                let until = Instant::now() + PEER_RESTART_LIMIT;
-                proof = self
-                    .retry(until, lacks_peer, || self.await_proof_after_restart(successor))
-                    .await;
-            }
-            if let Err(failure) = proof {
-                let (to, name) = (&successor.node, &successor.status.name);
-                let sequel = self.fail_back(node, to, name, stopped).await;
-                bail!("{failure:#}{sequel}");
-            }
-        }
-        Ok(())
-    }
-
-    /// Watches the applications of stopped modules, which an interrupted evacuation may have moved.
-    async fn check_earlier_moves(&self) -> Result<()> {
-        let survey = self.survey().await?;
-        for module in survey.own.modules.iter().filter(|it| it.stays_stopped()) {
-            if let Some(successor) = Successor::unproven(&survey, &module.name)
-                && let Err(failure) = self.await_proof(&successor).await
-            {
-                bail!("{failure:#}\n  to fail back, run: havre -H {} start --all", survey.own.name);
-            }
-        }
-        Ok(())
     }
 
     fn retry_deadline(&self) -> Instant {
@@ -261,41 +201,6 @@ impl NodeEvacuation {
             }
             Err(failure) => bail!("{failure:#}{}", log_advice(to, name)),
         }
-    }
-
-    /// Waits until the checkers have seen the application work for as long as a drill demands.
-    async fn await_proof(&self, Successor { node, status }: &Successor) -> Result<()> {
-        let (name, other) = (&status.name, self.client.clone().on_node(node));
-        if other.module_status(name).await?.checks.is_unproven {
-            (self.report)(&format!("{name}: checking that it keeps running on {node}\n"))?;
-        }
-        let runs = |now: &ModuleStatus| {
-            has_reached(now, &[State::Alone, State::Prim]) && now.starts == status.starts
-        };
-        let is_decided = |now: &ModuleStatus| !runs(now) || !now.checks.is_unproven;
-        let seconds = self.timeout_seconds.saturating_add(PROOF_TIME_MAX.as_secs());
-        let last = self.watch(&other, name, seconds, is_decided).await?;
-        let failure = format!("{name} has not kept running on {node}");
-        let is_silenced = !is_unchecked(status) && has_silenced_failure(&last);
-        if is_silenced
-            || last.starts > status.starts
-            || last.checks.restart_limit.count > status.checks.restart_limit.count
-        {
-            other.report_failed_start(name).await.context(failure.clone())?;
-        }
-        let is_in_doubt =
-            last.checks.is_unproven || is_silenced || is_unchecked(&last) && last.is_on_probation();
-        ensure!(runs(&last) && !is_in_doubt, failure);
-        Ok(())
-    }
-
-    /// A new daemon counts the starts from zero.
-    async fn await_proof_after_restart(
-        &self,
-        Successor { node, status }: &Successor,
-    ) -> Result<()> {
-        let status = self.await_takeover(node, &status.name, &[State::Prim, State::Alone]).await?;
-        self.await_proof(&Successor { node: node.clone(), status }).await
     }
 
     async fn await_takeover(&self, to: &str, name: &str, states: &[State]) -> Result<ModuleStatus> {

@@ -1,0 +1,113 @@
+//! Watches whether the applications last on the nodes that have taken them over.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail, ensure};
+use havre_core::{
+    checks::settings::PROOF_TIME_MAX,
+    status::{ModuleStatus, NodeStatus, RefusalCode, State},
+};
+use havre_runtime::api::client::ClientError;
+
+use super::{EvacuationSurvey, NodeEvacuation, has_reached, lacks_daemon};
+use crate::cluster_status::{has_silenced_failure, is_unchecked};
+
+/// How long the daemon of the other node may need to restart.
+const PEER_RESTART_LIMIT: Duration = Duration::from_secs(15);
+
+/// A node that has yet to prove that it can run an application alone.
+pub(super) struct Successor {
+    pub(super) node: String,
+    /// The module's status on that node when the application was left to it.
+    pub(super) status: ModuleStatus,
+}
+
+impl Successor {
+    /// Returns the primary on another node, if its application has only just started.
+    pub(super) fn unproven(survey: &EvacuationSurvey, name: &str) -> Option<Self> {
+        let (node, status) = survey.primary_elsewhere(name)?;
+        status.checks.is_unproven.then(|| Self { node: node.name.clone(), status: status.clone() })
+    }
+}
+
+fn lacks_peer(error: &anyhow::Error) -> bool {
+    error.downcast_ref().and_then(ClientError::code) == Some(RefusalCode::NodeUnreachable)
+}
+
+impl NodeEvacuation {
+    /// Watches the moved applications. If one fails, the modules `stopped` are started again.
+    pub(super) async fn prove(
+        &self,
+        node: &NodeStatus,
+        all: &[Successor],
+        stopped: &[&str],
+    ) -> Result<()> {
+        // One application may die while a later one is being watched.
+        for successor in all.iter().chain(all) {
+            let until = self.retry_deadline() + PROOF_TIME_MAX;
+            let proof = self.retry(until, lacks_daemon, || self.await_proof(successor));
+            let mut proof = proof.await;
+            // A secondary can afford to wait for the other daemon, because it fails over by itself.
+            if stopped.is_empty() && proof.as_ref().is_err_and(lacks_peer) {
+                let until = Instant::now() + PEER_RESTART_LIMIT;
+                proof = self
+                    .retry(until, lacks_peer, || self.await_proof_after_restart(successor))
+                    .await;
+            }
+            if let Err(failure) = proof {
+                let (to, name) = (&successor.node, &successor.status.name);
+                let sequel = self.fail_back(node, to, name, stopped).await;
+                bail!("{failure:#}{sequel}");
+            }
+        }
+        Ok(())
+    }
+
+    /// Watches the applications of stopped modules, which an interrupted evacuation may have moved.
+    pub(super) async fn check_earlier_moves(&self) -> Result<()> {
+        let survey = self.survey().await?;
+        for module in survey.own.modules.iter().filter(|it| it.stays_stopped()) {
+            if let Some(successor) = Successor::unproven(&survey, &module.name)
+                && let Err(failure) = self.await_proof(&successor).await
+            {
+                bail!("{failure:#}\n  to fail back, run: havre -H {} start --all", survey.own.name);
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits until the checkers have seen the application work for as long as a drill demands.
+    async fn await_proof(&self, Successor { node, status }: &Successor) -> Result<()> {
+        let (name, other) = (&status.name, self.client.clone().on_node(node));
+        if other.module_status(name).await?.checks.is_unproven {
+            (self.report)(&format!("{name}: checking that it keeps running on {node}\n"))?;
+        }
+        let runs = |now: &ModuleStatus| {
+            has_reached(now, &[State::Alone, State::Prim]) && now.starts == status.starts
+        };
+        let is_decided = |now: &ModuleStatus| !runs(now) || !now.checks.is_unproven;
+        let seconds = self.timeout_seconds.saturating_add(PROOF_TIME_MAX.as_secs());
+        let last = self.watch(&other, name, seconds, is_decided).await?;
+        let failure = format!("{name} has not kept running on {node}");
+        let is_silenced = !is_unchecked(status) && has_silenced_failure(&last);
+        if is_silenced
+            || last.starts > status.starts
+            || last.checks.restart_limit.count > status.checks.restart_limit.count
+        {
+            other.report_failed_start(name).await.context(failure.clone())?;
+        }
+        let is_in_doubt =
+            last.checks.is_unproven || is_silenced || is_unchecked(&last) && last.is_on_probation();
+        ensure!(runs(&last) && !is_in_doubt, failure);
+        Ok(())
+    }
+
+    /// A new daemon counts the starts from zero.
+    async fn await_proof_after_restart(
+        &self,
+        Successor { node, status }: &Successor,
+    ) -> Result<()> {
+        let status = self.await_takeover(node, &status.name, &[State::Prim, State::Alone]).await?;
+        self.await_proof(&Successor { node: node.clone(), status }).await
+    }
+}
