@@ -1,9 +1,9 @@
 //! `havre evacuate` moves all applications off a node, so that the node can be rebooted or
 //! repaired. The steps are in [`havre_console::setup::evacuation`].
 
-use std::process::ExitCode;
+use std::{io, process::ExitCode};
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use clap::Args;
 use havre_console::setup::evacuation::{
     DRAIN_SECONDS_DEFAULT, NodeEvacuation, TIMEOUT_SECONDS_DEFAULT,
@@ -51,10 +51,41 @@ pub(super) fn run(target: &DaemonTarget, args: &EvacuateArgs) -> Result<ExitCode
             let (lines, node): (String, _) = (lines.collect(), &plan.before.name);
             return print(&format!("{lines}{node} can be evacuated; nothing was changed\n"));
         }
-        evacuation.run(&plan).await?;
-        print(&next_steps(target, &plan.before))
+        tokio::select! {
+            biased;
+            Ok(()) = interruption() => {}
+            done = evacuation.run(&plan) => {
+                return done.and_then(|()| print(&next_steps(target, &plan.before)));
+            }
+        }
+        let undone = tokio::select! {
+            undone = evacuation.undo(&plan) => undone,
+            Ok(()) = interruption() => String::new(),
+        };
+        bail!("do not reboot {} yet: the evacuation was interrupted{undone}", plan.before.name)
     })?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Returns when this command is told to end, or loses its terminal.
+#[cfg(unix)]
+async fn interruption() -> io::Result<()> {
+    use std::io::IsTerminal;
+
+    use tokio::signal::unix::{SignalKind, signal};
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut hangup = signal(SignalKind::hangup())?;
+    tokio::select! {
+        pressed = tokio::signal::ctrl_c() => pressed,
+        _ = terminate.recv() => Ok(()),
+        // Under `nohup`, the evacuation continues.
+        _ = hangup.recv(), if io::stdout().is_terminal() => Ok(()),
+    }
+}
+
+#[cfg(not(unix))]
+async fn interruption() -> io::Result<()> {
+    tokio::signal::ctrl_c().await
 }
 
 /// Returns the advice to print after an evacuation. `before` is the node's status before the

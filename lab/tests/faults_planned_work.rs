@@ -1,6 +1,6 @@
 //! Tests evacuations and drills during which the application fails on the other node.
 
-use std::fs;
+use std::{fs, process::Command};
 
 use havre_core::status::State;
 use havre_runtime::api::client::AdminClient;
@@ -140,4 +140,16 @@ fn an_evacuation_that_is_killed_leaves_the_node_able_to_take_the_application_bac
     evacuation.kill().expect("it runs");
     assert!(!site.ended(evacuation).ok);
     site.reaches(0, "db", &[State::Prim, State::Alone]);
+}
+
+#[test]
+fn an_evacuation_that_is_told_to_end_starts_the_stopped_modules_again() {
+    let site = short_lived_on_node2("600", "node1");
+    let evacuation = site.spawn(0, "evacuate");
+    site.reaches(1, "db", &[State::Alone]);
+    let told = Command::new("kill").arg(evacuation.id().to_string()).status();
+    assert!(told.expect("kill runs").success());
+    let output = site.ended(evacuation).text;
+    assert!(output.contains("db was started on node1 again"), "{output}");
+    site.reaches(0, "db", &[State::Prim]);
 }

@@ -8,7 +8,7 @@ use havre_core::{
     status::{ModuleStatus, NodeStatus, Phase, State},
 };
 
-use super::{NodeEvacuation, has_reached, log_advice};
+use super::{EvacuationPlan, NodeEvacuation, has_reached, log_advice};
 use crate::cluster_status::groups::{dependencies, leaders, with_needed_mirrors};
 
 /// After a longer resync, the checkers and the restart limit bring a failing application back.
@@ -22,6 +22,12 @@ pub(super) fn with_dependencies<'a>(node: &'a NodeStatus, names: &[&'a str]) -> 
 }
 
 impl NodeEvacuation {
+    /// Starts the modules that an interrupted [`Self::run`] has stopped, and describes that.
+    pub async fn undo(&self, plan: &EvacuationPlan) -> String {
+        let names = Vec::from_iter(plan.departures.iter().map(|(name, _)| name.as_str()));
+        self.start_again(&plan.before.name, &names).await
+    }
+
     /// Brings back the application `name`, which has failed on `to`, and describes what was done.
     pub(super) async fn fail_back(
         &self,
