@@ -1,6 +1,10 @@
 //! Tests evacuations and drills during which the application fails on the other node.
 
-use std::{fs, process::Command};
+use std::{
+    fs,
+    io::{BufRead, BufReader},
+    process::Command,
+};
 
 use havre_core::status::State;
 use havre_runtime::api::client::AdminClient;
@@ -61,6 +65,8 @@ fn short_lived_on_node2(life: &str, default_primary: &str) -> OperatedCluster {
         module.name = "db".into();
         let service = format!(r#"<service defaultprim="{default_primary}""#);
         module.userconfig = module.userconfig.replace("<service", &service);
+        // A daemon that restarts on a busy machine must not cause a failover.
+        module.userconfig = module.userconfig.replace("3000ms", "10000ms");
         module.userconfig =
             module.userconfig.replace("</service>", &format!("{checker}</errd></service>"));
         two_nodes(&own, vec![module])
@@ -151,5 +157,19 @@ fn an_evacuation_that_is_told_to_end_starts_the_stopped_modules_again() {
     assert!(told.expect("kill runs").success());
     let output = site.ended(evacuation).text;
     assert!(output.contains("db was started on node1 again"), "{output}");
-    site.reaches(0, "db", &[State::Prim]);
+    site.whole("db");
+}
+
+#[test]
+fn an_evacuation_succeeds_although_the_daemon_of_the_other_node_restarts() {
+    let mut site = short_lived_on_node2("600", "alone");
+    let mut evacuation = site.spawn(0, "evacuate");
+    let mut lines = BufReader::new(evacuation.stdout.take().expect("a pipe")).lines();
+    let mut await_line = |part| assert!(lines.any(|it| it.expect("text").contains(part)), "{part}");
+    await_line("checking that it keeps running");
+    site.cluster.kill_daemon(1).expect("it runs");
+    await_line("waiting");
+    site.start(1);
+    await_line("node1 is empty");
+    assert!(evacuation.wait().expect("it ends").success());
 }

@@ -114,7 +114,7 @@ impl NodeEvacuation {
                     }
                 }
             }
-            self.prove(&plan.before, &successors, &moved).await?;
+            self.prove(&plan.before, successors, &moved).await?;
             let left = self.settled_survey().await?.departures()?;
             left.first().map_or(Ok(()), |(name, _)| bail!("{name} was started meanwhile"))
         };

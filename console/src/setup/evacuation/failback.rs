@@ -38,7 +38,8 @@ impl NodeEvacuation {
     ) -> String {
         let started = self.start_again(&node.name, stopped).await;
         let taken = self.take_back(node, to, name).await;
-        let taken = taken.unwrap_or_else(|why| format!("\n  no switchover: {why:#}"));
+        let taken =
+            taken.unwrap_or_else(|why| format!("\n  the rest is left to the failover: {why:#}"));
         format!("{}{started}{taken}", log_advice(to, name))
     }
 

@@ -39,26 +39,39 @@ impl NodeEvacuation {
     pub(super) async fn prove(
         &self,
         node: &NodeStatus,
-        all: &[Successor],
+        mut all: Vec<Successor>,
         stopped: &[&str],
     ) -> Result<()> {
+        let mut proof = self.await_proofs(&all).await;
+        // A secondary can afford to wait for the other daemon, because it fails over by itself.
+        if stopped.is_empty()
+            && proof.as_ref().is_err_and(|(_, why)| lacks_peer(why))
+            && self.await_new_daemon(&mut all).await.is_ok()
+        {
+            proof = self.await_proofs(&all).await;
+        }
+        let Err((index, failure)) = proof else { return Ok(()) };
+        let sequel = self.fail_back(node, &all[index].node, &all[index].status.name, stopped).await;
+        bail!("{failure:#}{sequel}")
+    }
+
+    /// An error comes with the index of the application that has failed.
+    async fn await_proofs(&self, all: &[Successor]) -> Result<(), (usize, anyhow::Error)> {
         // One application may die while a later one is being watched.
-        for successor in all.iter().chain(all) {
+        for index in (0..all.len()).chain(0..all.len()) {
             let until = self.retry_deadline() + PROOF_TIME_MAX;
-            let proof = self.retry(until, lacks_daemon, || self.await_proof(successor));
-            let mut proof = proof.await;
-            // A secondary can afford to wait for the other daemon, because it fails over by itself.
-            if stopped.is_empty() && proof.as_ref().is_err_and(lacks_peer) {
-                let until = Instant::now() + PEER_RESTART_LIMIT;
-                proof = self
-                    .retry(until, lacks_peer, || self.await_proof_after_restart(successor))
-                    .await;
-            }
-            if let Err(failure) = proof {
-                let (to, name) = (&successor.node, &successor.status.name);
-                let sequel = self.fail_back(node, to, name, stopped).await;
-                bail!("{failure:#}{sequel}");
-            }
+            let proof = self.retry(until, lacks_daemon, || self.await_proof(&all[index]));
+            proof.await.map_err(|why| (index, why))?;
+        }
+        Ok(())
+    }
+
+    /// Fetches the statuses again, because a new daemon counts the starts from zero.
+    async fn await_new_daemon(&self, all: &mut [Successor]) -> Result<()> {
+        let until = Instant::now() + PEER_RESTART_LIMIT;
+        for Successor { node, status } in all {
+            let takeover = || self.await_takeover(node, &status.name, &[State::Prim, State::Alone]);
+            *status = self.retry(until, lacks_peer, takeover).await?;
         }
         Ok(())
     }
@@ -100,14 +113,5 @@ impl NodeEvacuation {
             last.checks.is_unproven || is_silenced || is_unchecked(&last) && last.is_on_probation();
         ensure!(runs(&last) && !is_in_doubt, failure);
         Ok(())
-    }
-
-    /// A new daemon counts the starts from zero.
-    async fn await_proof_after_restart(
-        &self,
-        Successor { node, status }: &Successor,
-    ) -> Result<()> {
-        let status = self.await_takeover(node, &status.name, &[State::Prim, State::Alone]).await?;
-        self.await_proof(&Successor { node: node.clone(), status }).await
     }
 }

@@ -41,6 +41,6 @@ impl NodeEvacuation {
                 }
             }
         }
-        self.prove(&plan.before, &successors, &[]).await
+        self.prove(&plan.before, successors, &[]).await
     }
 }
