@@ -291,6 +291,9 @@ pub enum Command {
     Restrain(NodeRestraint),
     /// Use a new layout. The command is refused unless the affected mirrors have parted.
     SwitchLayout(Box<LayoutSwitch>),
+    /// Keep `defaultprim` from fetching applications to this node for the next 15 s. Planned work
+    /// repeats the command, so that the effect ends by itself if that work is interrupted.
+    PostponeFailback,
 }
 
 impl Answer {

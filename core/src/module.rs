@@ -329,6 +329,12 @@ impl Module {
         }
     }
 
+    pub fn postpone_failback(&mut self, now: Instant) {
+        if let MirrorOrFarm::Mirror(pair) = &mut self.kind {
+            pair.postpone_failback(now);
+        }
+    }
+
     /// Tells a mirror whether the witness responds to this node.
     pub fn note_reach(&mut self, witness: bool, twins: &WitnessTwins) {
         if let MirrorOrFarm::Mirror(pair) = &mut self.kind {

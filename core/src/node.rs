@@ -331,6 +331,10 @@ impl Node {
             Command::Class { module, class, on } => {
                 self.command_checks(now, request, module, ChecksCommand::Class(class, on), out);
             }
+            Command::PostponeFailback => {
+                self.modules.values_mut().for_each(|module| module.postpone_failback(now));
+                out.push(Effect::Answer { request, answer: Answer::Accepted });
+            }
             Command::Loop { module, verb } => {
                 self.command_checks(now, request, module, ChecksCommand::Loop(verb), out);
             }

@@ -501,6 +501,20 @@ fn the_preferred_node_takes_its_role_back() {
 }
 
 #[test]
+fn the_preferred_node_waits_for_as_long_as_planned_work_asks_it_to() {
+    let preferred = PreferredHost::Node(A);
+    let mut pair = TestCluster::pair(ClusterSetup { preferred, ..mirror(Policy::Lease) });
+    pair.ask(A, Command::PostponeFailback);
+    pair.play("order = 'a', do = 'swap'");
+    for _ in 0..3 {
+        pair.run_ms(10_000);
+        pair.play("expect = 'b PRIM Ready, a SECOND Ready', within = '10ms'");
+        pair.ask(A, Command::PostponeFailback);
+    }
+    pair.play("expect = 'a PRIM Ready, b SECOND Ready', within = '20s'");
+}
+
+#[test]
 fn restart_keeps_the_roles() {
     under_every_policy(
         r#"

@@ -67,6 +67,7 @@ pub(super) fn operations() -> Vec<ApiOperation> {
             .takes::<FrozenRequest>()
             .answers::<()>(),
         post("/api/v1/reload", "Reloads the active modules."),
+        post("/api/v1/failback/postpone", "Holds `defaultprim` back on this node for 15 s."),
         get("/api/v1/configurations", "The installed modules.").answers::<Vec<InstalledEntry>>(),
         post("/api/v1/configurations/{name}/stage", "Checks and stores a package.")
             .query::<StageQuery>()

@@ -253,6 +253,8 @@ pub struct Mirror {
     peer_lost_at: Instant,
     /// When this node last fenced itself, had a sick disk, or missed several heartbeats.
     unstable_at: Instant,
+    /// Until when planned work holds `defaultprim` back.
+    postponed_until: Instant,
     resync_watch: Option<ResyncWatch>,
     /// The fencing commands that may be blocked by a hanging disk, each with a deadline. If the
     /// disk is unhealthy, the mirror stops waiting for a command at that deadline.
@@ -339,6 +341,7 @@ impl Mirror {
             directory: DirectoryCheck::Usable,
             no_address: None,
             unstable_at: Instant::ZERO,
+            postponed_until: Instant::ZERO,
             prepare_at: Instant::ZERO,
             promised_until: beginning.promises.peer_until,
             storage: StorageMonitor::new(settings.procedure_options.replicated),

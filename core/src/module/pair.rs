@@ -221,6 +221,10 @@ impl MirrorModule {
         self.mirror.set_need_of_dependents(need);
     }
 
+    pub fn postpone_failback(&mut self, now: Instant) {
+        self.mirror.postpone_failback(now);
+    }
+
     /// Updates what the mirror knows of the networks.
     pub fn note_reach(&mut self, witness: bool, twins: &WitnessTwins) {
         let all_links = self.link_names.iter().all(|(link, _)| self.membership.link_up(*link));

@@ -233,6 +233,11 @@ impl AdminClient {
         self.request(Method::POST, "/api/v1/reload").await.map(drop)
     }
 
+    /// Keeps `defaultprim` from fetching applications to the node for the next 15 s.
+    pub async fn postpone_failback(&self) -> Result<(), ClientError> {
+        self.request(Method::POST, "/api/v1/failback/postpone").await.map(drop)
+    }
+
     /// Sends a configuration package to the node, which checks and stores it. The configuration
     /// takes effect only with [`apply_staged`](Self::apply_staged). If the node would be unable to
     /// apply the package, staging fails too.

@@ -205,6 +205,7 @@ pub fn node_routes(api: Api) -> Router {
         .route("/api/v1/commands", get(command_log))
         .route("/api/v1/about", get(async || Json(NodeDescription::own())))
         .route("/api/v1/reload", post(reload))
+        .route("/api/v1/failback/postpone", post(postpone_failback))
         .merge(checks::routes())
         .merge(frozen::routes())
         .merge(quarantine::routes())
@@ -363,6 +364,11 @@ async fn give(api: &Api, command: Command) -> Result<StatusCode, RefusedRequest>
             Ok(StatusCode::ACCEPTED)
         }
     }
+}
+
+/// The command log omits this request, because its sender repeats it every second.
+async fn postpone_failback(State(api): State<Arc<Api>>) -> Result<StatusCode, RefusedRequest> {
+    give(&api, Command::PostponeFailback).await
 }
 
 #[derive(Debug, Deserialize, JsonSchema)]

@@ -2,6 +2,8 @@
 //! means that it replicates the primary's data. When the primary is lost, the secondary performs a
 //! failover.
 
+use std::time::Duration;
+
 use super::{
     DependentNeed, FOLLOW_PERIOD, FollowingProgress, Mirror, MirrorAction, MirrorMode,
     MirrorRecordPurpose, PreferredPrimary, SWAP_LIMIT, failback::FailureSequel,
@@ -26,6 +28,8 @@ use crate::{
 /// An automatic failback waits until the nodes have been in contact for this many heartbeat
 /// timeouts, so that a node that keeps rebooting does not get the application.
 const STABLE_TIMEOUTS: u32 = 3;
+/// See [`Command::PostponeFailback`](crate::effect::Command::PostponeFailback).
+const POSTPONEMENT: Duration = Duration::from_secs(15);
 
 impl Mirror {
     /// Becomes secondary and starts a resync from the primary.
@@ -249,12 +253,17 @@ impl Mirror {
         }
     }
 
+    pub fn postpone_failback(&mut self, now: Instant) {
+        self.postponed_until = now + POSTPONEMENT;
+    }
+
     /// Requests the switchover of `defaultprim` if this node has been stable. The primary's
     /// heartbeats cause regular calls.
     pub(super) fn return_to_preferred(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
         let stable_since = self.peer.alive_since.max(self.unstable_at);
         let is_due = self.mode == (MirrorMode::Secondary { data: FollowingProgress::Ready })
             && now >= stable_since + self.settings.timeout * STABLE_TIMEOUTS
+            && now >= self.postponed_until
             && self.need_of_dependents == DependentNeed::Anywhere;
         if !is_due || !std::mem::take(&mut self.following.is_preferred) {
             return;
