@@ -69,6 +69,7 @@ mod metrics;
 mod outgoing_tls;
 mod overview;
 pub mod page;
+mod postponement;
 mod quarantine;
 mod routes;
 mod servers;

@@ -3,6 +3,7 @@
 use std::{
     fs,
     io::{BufRead, BufReader},
+    path::PathBuf,
     process::Command,
 };
 
@@ -60,7 +61,8 @@ fn short_lived_on_node2(life: &str, default_primary: &str) -> OperatedCluster {
     let mut site = OperatedCluster::build(|place| {
         let own = place.join("data");
         let start = "#!/bin/sh\nsleep \"$(cat \"$SAFEVAR/life\")\" 0.0123 >/dev/null 2>&1 &\n";
-        let mut module = mirror(&own.join("files"), &[("start_prim", start)]);
+        let stop = "#!/bin/sh\nwhile [ -e \"$SAFEVAR/stopping\" ]; do sleep 0.1; done\n";
+        let mut module = mirror(&own.join("files"), &[("start_prim", start), ("poststop", stop)]);
         let checker = r#"<errd><proc name="sleep" argregex="0123" class="prim" action="restart"/>"#;
         module.name = "db".into();
         let service = format!(r#"<service defaultprim="{default_primary}""#);
@@ -90,18 +92,23 @@ fn assert_taken_back(site: &OperatedCluster, output: &str) {
     assert!(site.status(1, "db").is_on_probation());
 }
 
-fn restart_daemon_after_takeover(site: &mut OperatedCluster) {
+/// Keeps an evacuation of node1 in its last step, until the returned file is removed.
+fn await_endless_stop(site: &OperatedCluster) -> PathBuf {
+    site.reaches(1, "db", &[State::Prim]);
+    let file = site.cluster.state_dir(0).join("stopping");
+    fs::write(&file, "").expect("writes");
     site.reaches(1, "db", &[State::Alone]);
-    site.cluster.kill_daemon(0).expect("it runs");
-    site.says(1, "log -m db", &["Process sleep not running"]);
-    site.start(0);
+    file
 }
 
 #[test]
 fn an_evacuation_outlives_its_daemon_and_brings_back_an_application_that_dies() {
     let mut site = short_lived_on_node2("3", "node1");
     let evacuation = site.spawn(0, "evacuate");
-    restart_daemon_after_takeover(&mut site);
+    site.reaches(1, "db", &[State::Prim]);
+    site.cluster.kill_daemon(0).expect("it runs");
+    site.says(1, "log -m db", &["Process sleep not running"]);
+    site.start(0);
     assert_taken_back(&site, &site.ended(evacuation).text);
 }
 
@@ -115,13 +122,16 @@ fn the_evacuation_of_a_secondary_watches_an_application_that_has_just_started() 
 
 #[test]
 fn a_console_that_was_restarted_during_an_evacuation_returns_the_node_to_service() {
-    let mut site = short_lived_on_node2("3", "node1");
+    let mut site = short_lived_on_node2("600", "node1");
     site.says(0, "state -v", &["is protected"]);
     let begin = async |client: AdminClient| {
         client.post::<serde_json::Value>("/api/v1/evacuations/node1", &()).await
     };
     site.cluster.ask(0, begin).expect("it begins");
-    restart_daemon_after_takeover(&mut site);
+    let stopping = await_endless_stop(&site);
+    site.cluster.kill_daemon(0).expect("it runs");
+    fs::remove_file(stopping).expect("it exists");
+    site.start(0);
     site.reaches(0, "db", &[State::Second, State::Prim, State::Alone]);
 }
 
@@ -140,7 +150,7 @@ fn a_drill_fails_and_brings_back_a_dependent_whose_checkers_are_switched_off() {
 
 #[test]
 fn an_evacuation_that_is_killed_leaves_the_node_able_to_take_the_application_back() {
-    let site = short_lived_on_node2("3", "alone");
+    let site = short_lived_on_node2("3", "node1");
     let mut evacuation = site.spawn(0, "evacuate");
     site.reaches(1, "db", &[State::Prim, State::Alone]);
     evacuation.kill().expect("it runs");
@@ -152,9 +162,10 @@ fn an_evacuation_that_is_killed_leaves_the_node_able_to_take_the_application_bac
 fn an_evacuation_that_is_told_to_end_starts_the_stopped_modules_again() {
     let site = short_lived_on_node2("600", "node1");
     let evacuation = site.spawn(0, "evacuate");
-    site.reaches(1, "db", &[State::Alone]);
+    let stopping = await_endless_stop(&site);
     let told = Command::new("kill").arg(evacuation.id().to_string()).status();
     assert!(told.expect("kill runs").success());
+    fs::remove_file(stopping).expect("it exists");
     let output = site.ended(evacuation).text;
     assert!(output.contains("db was started on node1 again"), "{output}");
     site.whole("db");

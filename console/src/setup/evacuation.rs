@@ -4,9 +4,7 @@
 //! The applications move one at a time. If the other node turns out to be unable to start them,
 //! only one is affected. They must then keep working for a while, before the modules stop here. An
 //! evacuation that is interrupted therefore leaves no application alone on an unproved node.
-//!
-//! If `defaultprim` would undo a switchover, the primaries are stopped instead. After any failure,
-//! the moved modules are started again on the evacuated node.
+//! After any failure, the stopped modules are started again on the evacuated node.
 
 mod failback;
 mod job;
@@ -31,7 +29,7 @@ use havre_runtime::api::client::{AdminClient, ClientError};
 pub(crate) use self::job::end_interrupted;
 pub use self::plan::{Departure, has_reached};
 use self::{failback::with_dependencies, plan::EvacuationSurvey, proof::Successor};
-use crate::{cluster_status::is_unchecked, routes::RouteTable};
+use crate::{cluster_status::is_unchecked, postponement::without_failback, routes::RouteTable};
 
 pub const DRAIN_SECONDS_DEFAULT: u64 = 60;
 pub const TIMEOUT_SECONDS_DEFAULT: u64 = 900;
@@ -118,7 +116,8 @@ impl NodeEvacuation {
             let left = self.settled_survey().await?.departures()?;
             left.first().map_or(Ok(()), |(name, _)| bail!("{name} was started meanwhile"))
         };
-        emptied.await.with_context(|| format!("do not reboot {node} yet"))
+        let emptied = without_failback(&self.client, Box::pin(emptied)).await;
+        emptied.with_context(|| format!("do not reboot {node} yet"))
     }
 
     fn retry_deadline(&self) -> Instant {

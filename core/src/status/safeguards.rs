@@ -84,9 +84,6 @@ pub struct MirrorSafeguards {
     /// Whether a start on this node did not last, and no later one has lasted yet.
     #[serde(default)]
     pub is_on_probation: bool,
-    /// Whether `defaultprim` names this node. Earlier releases do not report it.
-    #[serde(default)]
-    pub is_preferred: Option<bool>,
     /// Whether this node may have lost received writes that were only in its memory.
     #[serde(default)]
     pub is_not_flushed: bool,

@@ -27,7 +27,7 @@ const CRATES: [(&str, &str); 12] = [
 /// The modules of the console in layers, lowest first. A module may use only modules of lower
 /// layers.
 const CONSOLE_LAYERS: [&str; 12] = [
-    "words shared machine outgoing_tls",
+    "words shared machine outgoing_tls postponement",
     "cluster_status",
     "context",
     "visit",

@@ -1,6 +1,6 @@
 //! Reports the state of a mirror: the summary for heartbeats, and the status for users.
 
-use super::{FollowingProgress, Mirror, MirrorMode, SecondaryProgress, settings::PreferredPrimary};
+use super::{FollowingProgress, Mirror, MirrorMode, SecondaryProgress};
 use crate::{
     generation::CopyState,
     module::{
@@ -233,7 +233,6 @@ impl Mirror {
             address_answers: self.address_answers(),
             is_prim_pending: self.is_prim_pending(),
             is_on_probation: self.is_on_probation,
-            is_preferred: Some(self.settings.preferred == PreferredPrimary::ThisNode),
             is_not_flushed: self.lineage().copy == CopyState::NotFlushed,
             impediment: self.impediment(now),
             writes_fail: self.application
