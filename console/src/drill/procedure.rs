@@ -31,6 +31,7 @@ use crate::{
     backup::{self, BackupJobStatus, BackupRequest, BackupTask},
     cluster_status::groups::MirrorGroup,
     context::Console,
+    postponement::without_failback,
     words::Language,
 };
 
@@ -121,12 +122,13 @@ impl<'a> RunningDrill<'a> {
             if self.record.steps[at].result != DrillStepResult::Pending {
                 continue;
             }
-            self.record.steps[at].result =
-                match self.step(self.record.steps[at].kind, options).await {
-                    Ok(StepEnd::Passed) => DrillStepResult::Passed,
-                    Ok(StepEnd::NotTried(why)) => DrillStepResult::NotTried(why),
-                    Err(error) => DrillStepResult::failed(&error),
-                };
+            let primary = self.client(&self.record.primary);
+            let step = Box::pin(self.step(self.record.steps[at].kind, options));
+            self.record.steps[at].result = match without_failback(&primary, step).await {
+                Ok(StepEnd::Passed) => DrillStepResult::Passed,
+                Ok(StepEnd::NotTried(why)) => DrillStepResult::NotTried(why),
+                Err(error) => DrillStepResult::failed(&error),
+            };
             let outage_ms =
                 self.outage.take().map(|it| it.as_millis().try_into().unwrap_or(u64::MAX));
             self.record.steps[at].outage_ms = outage_ms;

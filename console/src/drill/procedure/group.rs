@@ -110,7 +110,7 @@ impl RunningDrill<'_> {
         Ok(())
     }
 
-    /// Returns whether `defaultprim` undoes a switchover by itself.
+    /// Returns whether `defaultprim` would undo a switchover on a node of an earlier release.
     pub(super) fn is_taken_back(&self) -> bool {
         let cluster = self.console.cluster_status();
         let mut modules =
