@@ -627,3 +627,21 @@ fn a_start_proves_nothing_while_its_checker_cannot_run_a_probe() {
         assert_eq!(pair.status(A).is_on_probation(), is_on_probation);
     }
 }
+
+#[test]
+fn a_start_whose_checker_cannot_prove_it_is_not_protected() {
+    let mut pair = watched_pair("tcp");
+    pair.play(
+        "order = 'a', do = 'swap'
+         expect = 'b PRIM Ready', within = '5s'
+         check = 'b', of = 'tcp.app', do = 'silent'",
+    );
+    pair.run_ms(25_000);
+    assert_verdict!(verdict(&pair, &[A, B]), Unprotected, Cause::Trouble { .. });
+    // After the proof, a probe that cannot run says nothing about the start.
+    for then in ["works", "silent"] {
+        pair.play(&format!("check = 'b', of = 'tcp.app', do = '{then}'"));
+        pair.run_ms(25_000);
+        assert_verdict!(verdict(&pair, &[A, B]), Protected, _);
+    }
+}

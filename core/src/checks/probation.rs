@@ -81,6 +81,15 @@ impl Checks {
         self.application_checkers().map(Checker::can_probe).max() == Some(false)
     }
 
+    pub(super) fn unprobed(&self) -> Vec<String> {
+        let is_unprobed = |it: &&Checker| {
+            let has_proved = it.has_seen_up() && self.start == StartProgress::Proved;
+            self.classes.prim && it.runs() && !it.can_probe() && !has_proved
+        };
+        let all = self.application_checkers().filter(is_unprobed);
+        all.map(|it| it.settings().resource.to_string()).collect()
+    }
+
     /// Returns the checkers whose first probe is still running.
     fn undecided(&self) -> impl Iterator<Item = &Checker> {
         let all = self.checkers.iter().zip(&self.places);
