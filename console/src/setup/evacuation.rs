@@ -28,8 +28,12 @@ use havre_runtime::api::client::{AdminClient, ClientError};
 
 pub(crate) use self::job::end_interrupted;
 pub use self::plan::{Departure, has_reached};
-use self::{failback::with_dependencies, plan::EvacuationSurvey, proof::Successor};
-use crate::{cluster_status::is_unchecked, postponement::without_failback, routes::RouteTable};
+use self::{
+    failback::with_dependencies,
+    plan::EvacuationSurvey,
+    proof::{Successor, is_unwatched},
+};
+use crate::{postponement::without_failback, routes::RouteTable};
 
 pub const DRAIN_SECONDS_DEFAULT: u64 = 60;
 pub const TIMEOUT_SECONDS_DEFAULT: u64 = 900;
@@ -193,8 +197,8 @@ impl NodeEvacuation {
         match self.await_takeover(to, name, &[State::Alone]).await {
             Ok(status) => {
                 (self.report)(&format!("{name}: runs on {to}\n"))?;
-                if is_unchecked(&status) {
-                    (self.report)("  checkers are switched off there, so try the application\n")?;
+                if is_unwatched(&status) {
+                    (self.report)("  not all checkers work there, so try the application\n")?;
                 }
                 Ok(Some(Successor { node: to.clone(), status }))
             }

@@ -135,6 +135,7 @@ impl RunningDrill<'_> {
         let failure = format!("{name}, which moves with it, has not kept working");
         if now.checks.restart_limit.count > before.checks.restart_limit.count
             || has_silenced_failure(&now)
+            || !now.checks.unprobed.is_empty()
         {
             client.report_failed_start(name).await.context(failure.clone())?;
             bail!("{failure} on {node}");
