@@ -118,6 +118,11 @@ fn the_evacuation_of_a_secondary_watches_an_application_that_has_just_started() 
     site.commands(0, "swap -m db");
     site.reaches(1, "db", &[State::Prim]);
     assert_taken_back(&site, &site.refused(0, "evacuate"));
+    // The same holds now that node2 is on probation.
+    site.whole("db");
+    site.commands(0, "swap -m db");
+    site.reaches(1, "db", &[State::Prim]);
+    assert_taken_back(&site, &site.refused(0, "evacuate"));
 }
 
 #[test]

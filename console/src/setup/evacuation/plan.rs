@@ -104,7 +104,8 @@ impl EvacuationSurvey {
         self.elsewhere(name, &[State::Prim, State::Alone]).pop()
     }
 
-    /// Fails if an application keeps failing on another node, and may have to return to this one.
+    /// Fails if an application has failed on another node, and no checker is about to decide
+    /// whether it must return to this one.
     pub(super) fn check_primaries(&self) -> Result<()> {
         let is_standby = |there: &&ModuleStatus| {
             self.own.modules.iter().any(|own| own.name == there.name && !own.stays_stopped())
@@ -112,7 +113,8 @@ impl EvacuationSurvey {
         for node in &self.others {
             for there in node.modules.iter().filter(is_standby) {
                 ensure!(
-                    !(there.is_on_probation() && matches!(there.state, State::Prim | State::Alone)),
+                    !(there.is_on_probation() && matches!(there.state, State::Prim | State::Alone))
+                        || there.checks.is_unproven,
                     "{} did not keep running on {}: try again when a start there has lasted, or \
                      move it back with `havre swap`",
                     there.name,
