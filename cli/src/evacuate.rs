@@ -1,7 +1,7 @@
 //! `havre evacuate` moves all applications off a node, so that the node can be rebooted or
 //! repaired. The steps are in [`havre_console::setup::evacuation`].
 
-use std::{io, process::ExitCode};
+use std::{io, process::ExitCode, time::Duration};
 
 use anyhow::{Result, bail};
 use clap::Args;
@@ -58,9 +58,14 @@ pub(super) fn run(target: &DaemonTarget, args: &EvacuateArgs) -> Result<ExitCode
                 return done.and_then(|()| print(&next_steps(target, &plan.before)));
             }
         }
+        // Programs such as `timeout` send their signal twice.
+        let insistence = async {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            interruption().await
+        };
         let undone = tokio::select! {
             undone = evacuation.undo(&plan) => undone,
-            Ok(()) = interruption() => String::new(),
+            Ok(()) = insistence => String::new(),
         };
         bail!("do not reboot {} yet: the evacuation was interrupted{undone}", plan.before.name)
     })?;

@@ -29,7 +29,6 @@ use havre_runtime::api::client::{AdminClient, ClientError};
 pub(crate) use self::job::end_interrupted;
 pub use self::plan::{Departure, has_reached};
 use self::{
-    failback::with_dependencies,
     plan::EvacuationSurvey,
     proof::{Successor, is_unwatched},
 };
@@ -101,22 +100,17 @@ impl NodeEvacuation {
         let emptied = async {
             self.check_earlier_moves().await?;
             self.switch_over(plan).await?;
-            let (mut successors, mut moved) = (Vec::new(), Vec::new());
+            let mut successors = Vec::new();
             for (name, planned) in &plan.departures {
-                let left = self.leave(name, planned).await;
-                if matches!((planned, &left), (Departure::HandOver { .. }, _) | (_, Ok(Some(_)))) {
-                    moved.push(name.as_str());
-                    moved = with_dependencies(&plan.before, &moved);
-                }
-                match left {
+                match self.leave(name, planned).await {
                     Ok(successor) => successors.extend(successor),
                     Err(failure) => {
-                        let started = self.start_again(node, &moved).await;
-                        bail!("{failure:#}{started}");
+                        let undone = self.undo(plan).await;
+                        bail!("{failure:#}{undone}");
                     }
                 }
             }
-            self.prove(&plan.before, successors, &moved).await?;
+            self.prove(&plan.before, successors, &plan.in_service()).await?;
             let left = self.settled_survey().await?.departures()?;
             left.first().map_or(Ok(()), |(name, _)| bail!("{name} was started meanwhile"))
         };

@@ -1,31 +1,34 @@
 //! Undoes an evacuation that has failed, so that no application depends on an unproved node.
 
-use std::collections::BTreeSet;
-
 use anyhow::{Result, ensure};
 use havre_core::{
     effect::ModuleCommand,
-    status::{ModuleStatus, NodeStatus, Phase, State},
+    status::{DrainState, ModuleStatus, NodeStatus, Phase, State},
 };
 
 use super::{EvacuationPlan, NodeEvacuation, has_reached, log_advice};
-use crate::cluster_status::groups::{dependencies, leaders, with_needed_mirrors};
+use crate::cluster_status::groups::{leaders, with_needed_mirrors};
 
 /// After a longer resync, the checkers and the restart limit bring a failing application back.
 const RESYNC_SECONDS: u64 = 60;
 
-/// Returns the modules `names`, each after the modules that it needs.
-pub(super) fn with_dependencies<'a>(node: &'a NodeStatus, names: &[&'a str]) -> Vec<&'a str> {
-    let all = names.iter().flat_map(|it| dependencies(node, it).into_iter().rev().chain([*it]));
-    let mut listed = BTreeSet::new();
-    all.filter(|name| listed.insert(*name)).collect()
+fn is_drained(module: &ModuleStatus) -> bool {
+    module.farm.as_ref().is_some_and(|farm| farm.drain != DrainState::No)
+}
+
+impl EvacuationPlan {
+    /// Returns the modules that leave, except farms that somebody else has drained.
+    pub(super) fn in_service(&self) -> Vec<&str> {
+        let was_drained =
+            |name: &str| self.before.modules.iter().any(|it| it.name == name && is_drained(it));
+        self.departures.iter().map(|(it, _)| it.as_str()).filter(|it| !was_drained(it)).collect()
+    }
 }
 
 impl NodeEvacuation {
-    /// Starts the modules that an interrupted [`Self::run`] has stopped, and describes that.
+    /// Starts the modules that [`Self::run`] has stopped or drained, and describes that.
     pub async fn undo(&self, plan: &EvacuationPlan) -> String {
-        let names = Vec::from_iter(plan.departures.iter().map(|(name, _)| name.as_str()));
-        self.start_again(&plan.before.name, &names).await
+        self.start_again(&plan.before.name, &plan.in_service()).await
     }
 
     /// Brings back the application `name`, which has failed on `to`, and describes what was done.
@@ -47,9 +50,9 @@ impl NodeEvacuation {
     pub(super) async fn start_again(&self, node: &str, names: &[&str]) -> String {
         let (until, mut lines) = (self.retry_deadline(), String::new());
         for name in names {
-            lines += &match self.retry(until, |_| true, || self.start_if_stopped(name)).await {
+            lines += &match self.retry(until, |_| true, || self.return_to_service(name)).await {
                 Ok(State::Stop) => {
-                    format!("\n  {name} was started on {node} again, so that it can fail back")
+                    format!("\n  {name} was started on {node} again")
                 }
                 Ok(_) => continue,
                 Err(_) => format!("\n  to fail back, run: havre -H {node} start -m {name}"),
@@ -59,11 +62,14 @@ impl NodeEvacuation {
     }
 
     /// Returns the state in which the module was.
-    async fn start_if_stopped(&self, name: &str) -> Result<State> {
-        let ModuleStatus { state, phase, .. } = self.client.module_status(name).await?;
+    async fn return_to_service(&self, name: &str) -> Result<State> {
+        let module = self.client.module_status(name).await?;
+        let ModuleStatus { state, phase, .. } = module;
         ensure!((state, phase) != (State::Wait, Phase::Transient), "{name} is still stopping");
         if state == State::Stop {
             self.client.give(name, ModuleCommand::Start, None).await?;
+        } else if is_drained(&module) {
+            self.client.give(name, ModuleCommand::Undrain, None).await?;
         }
         Ok(state)
     }
