@@ -118,22 +118,23 @@ impl NodeEvacuation {
         emptied.with_context(|| format!("do not reboot {node} yet"))
     }
 
-    fn retry_deadline(&self) -> Instant {
-        Instant::now() + Duration::from_secs(self.timeout_seconds.min(RETRY_SECONDS))
+    fn retry_limit(&self) -> Duration {
+        Duration::from_secs(self.timeout_seconds.min(RETRY_SECONDS))
     }
 
-    /// Repeats an attempt for as long as its errors may pass, but not after `until`.
+    /// Repeats an attempt whose errors may pass, for at most `limit` from the first of them.
     async fn retry<T, Attempt: Future<Output = Result<T>>>(
         &self,
-        until: Instant,
+        limit: Duration,
         may_pass: fn(&anyhow::Error) -> bool,
         attempt: impl Fn() -> Attempt,
     ) -> Result<T> {
-        let mut is_reported = false;
+        let mut failed_at = None::<Instant>;
         loop {
             match attempt().await {
-                Err(why) if may_pass(&why) && Instant::now() < until => {
-                    if !std::mem::replace(&mut is_reported, true) {
+                Err(why) if may_pass(&why) && failed_at.is_none_or(|it| it.elapsed() < limit) => {
+                    if failed_at.is_none() {
+                        failed_at = Some(Instant::now());
                         // A closed terminal must not prevent the failback.
                         drop((self.report)(&format!("  waiting: {why:#}\n")));
                     }
@@ -211,7 +212,7 @@ impl NodeEvacuation {
         let ended =
             |it: &ModuleStatus| serves(it) || has_reached(it, &[State::Stop]) || has_returned(it);
         let watch = || self.watch(&other, name, self.timeout_seconds, ended);
-        let there = self.retry(self.retry_deadline(), lacks_daemon, watch).await?;
+        let there = self.retry(self.retry_limit(), lacks_daemon, watch).await?;
         ensure!(
             serves(&there) && there.failed_script.is_none(),
             "{name} does not run on {to}, where it is {} {}: {}",

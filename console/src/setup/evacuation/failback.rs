@@ -1,5 +1,7 @@
 //! Undoes an evacuation that has failed, so that no application depends on an unproved node.
 
+use std::time::Instant;
+
 use anyhow::{Result, ensure};
 use havre_core::{
     effect::ModuleCommand,
@@ -48,9 +50,10 @@ impl NodeEvacuation {
 
     /// Starts modules on the node that they have left, and returns one line for each.
     pub(super) async fn start_again(&self, node: &str, names: &[&str]) -> String {
-        let (until, mut lines) = (self.retry_deadline(), String::new());
+        let (begun, mut lines) = (Instant::now(), String::new());
         for name in names {
-            lines += &match self.retry(until, |_| true, || self.return_to_service(name)).await {
+            let limit = self.retry_limit().saturating_sub(begun.elapsed());
+            lines += &match self.retry(limit, |_| true, || self.return_to_service(name)).await {
                 Ok(State::Stop) => {
                     format!("\n  {name} was started on {node} again")
                 }

@@ -1,6 +1,6 @@
 //! Watches whether the applications last on the nodes that have taken them over.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use havre_core::{
@@ -73,8 +73,8 @@ impl NodeEvacuation {
     ) -> Result<(), (usize, anyhow::Error)> {
         // One application may die while a later one is being watched.
         for index in (0..all.len()).chain(0..all.len()) {
-            let until = self.retry_deadline() + PROOF_TIME_MAX;
-            let proof = self.retry(until, lacks_daemon, || self.await_proof(from, &all[index]));
+            let proof = self
+                .retry(self.retry_limit(), lacks_daemon, || self.await_proof(from, &all[index]));
             proof.await.map_err(|why| (index, why))?;
         }
         Ok(())
@@ -82,10 +82,9 @@ impl NodeEvacuation {
 
     /// Fetches the statuses again, because a new daemon counts the starts from zero.
     async fn await_new_daemon(&self, all: &mut [Successor]) -> Result<()> {
-        let until = Instant::now() + PEER_RESTART_LIMIT;
         for Successor { node, status } in all {
             let takeover = || self.await_takeover(node, &status.name, &[State::Prim, State::Alone]);
-            *status = self.retry(until, lacks_peer, takeover).await?;
+            *status = self.retry(PEER_RESTART_LIMIT, lacks_peer, takeover).await?;
         }
         Ok(())
     }
