@@ -213,12 +213,14 @@ impl NodeEvacuation {
             |it: &ModuleStatus| serves(it) || has_reached(it, &[State::Stop]) || has_returned(it);
         let watch = || self.watch(&other, name, self.timeout_seconds, ended);
         let there = self.retry(self.retry_limit(), lacks_daemon, watch).await?;
+        // A secondary's problem concerns its replication, and may be older than this move.
+        let problem = there.problem.clone().filter(|_| there.state != State::Second);
         ensure!(
             serves(&there) && there.failed_script.is_none(),
             "{name} does not run on {to}, where it is {} {}: {}",
             there.state,
             there.phase,
-            there.problem.unwrap_or_else(|| there.reason.to_string())
+            problem.unwrap_or_else(|| there.reason.to_string())
         );
         Ok(there)
     }

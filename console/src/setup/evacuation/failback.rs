@@ -45,7 +45,11 @@ impl NodeEvacuation {
         let taken = self.take_back(node, to, name).await;
         let taken =
             taken.unwrap_or_else(|why| format!("\n  the rest is left to the failover: {why:#}"));
-        format!("{}{started}{taken}", log_advice(to, name))
+        let place = match self.client.module_status(name).await.map(|it| it.state) {
+            Ok(State::Prim | State::Alone) => format!("\n  {} is primary for {name}", node.name),
+            _ => String::new(),
+        };
+        format!("{}{started}{taken}{place}", log_advice(to, name))
     }
 
     /// Starts modules on the node that they have left, and returns one line for each.
