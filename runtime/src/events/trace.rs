@@ -6,7 +6,7 @@
 
 use std::{
     backtrace::{Backtrace, BacktraceStatus},
-    io::IsTerminal,
+    io::{IsTerminal, Write},
     panic::PanicHookInfo,
     sync::OnceLock,
     time::Duration,
@@ -80,7 +80,8 @@ pub fn flush() {
 pub fn print_error(message: &str) {
     match QUEUE.get() {
         Some(queue) => queue.push(format!("{message}\n").as_bytes()),
-        None => eprintln!("{message}"),
+        // The terminal may be gone, and a panic would change the exit code.
+        None => drop(writeln!(std::io::stderr(), "{message}")),
     }
     flush();
 }
