@@ -303,7 +303,7 @@ impl Checks {
             late: late.map(|it| it.settings().resource.to_string()).collect(),
             is_unproven: self.is_unproven(),
             awaits_first_finding: self.awaits_first_finding(),
-            unprobed: self.unprobed(),
+            unprobed: self.unprobed().map(|it| it.settings().resource.to_string()).collect(),
         }
     }
 

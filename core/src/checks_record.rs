@@ -132,8 +132,7 @@ pub struct ChecksStatus {
     /// Whether the application has started, and a checker's first probe of it is still running.
     #[serde(default)]
     pub awaits_first_finding: bool,
-    /// The resources of the running application whose checkers cannot probe, and so have not
-    /// proved its start.
+    /// The resources of the running application whose checkers cannot run their probes.
     #[serde(default)]
     pub unprobed: Vec<String>,
 }

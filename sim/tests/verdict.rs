@@ -629,19 +629,18 @@ fn a_start_proves_nothing_while_its_checker_cannot_run_a_probe() {
 }
 
 #[test]
-fn a_start_whose_checker_cannot_prove_it_is_not_protected() {
-    let mut pair = watched_pair("tcp");
-    pair.play(
-        "order = 'a', do = 'swap'
-         expect = 'b PRIM Ready', within = '5s'
-         check = 'b', of = 'tcp.app', do = 'silent'",
-    );
-    pair.run_ms(25_000);
-    assert_verdict!(verdict(&pair, &[A, B]), Unprotected, Cause::Trouble { .. });
-    // After the proof, a probe that cannot run says nothing about the start.
-    for then in ["works", "silent"] {
-        pair.play(&format!("check = 'b', of = 'tcp.app', do = '{then}'"));
+fn a_checker_that_cannot_probe_is_named_and_an_unproved_start_is_remembered() {
+    for (lasts, expected) in [("1s", Protection::Unprotected), ("15s", Protection::Protected)] {
+        let mut pair = watched_pair("tcp");
+        pair.play(&format!(
+            "order = 'a', do = 'swap'
+             expect = 'b PRIM Ready', within = '5s'
+             after = '{lasts}', check = 'b', of = 'tcp.app', do = 'silent'"
+        ));
         pair.run_ms(25_000);
-        assert_verdict!(verdict(&pair, &[A, B]), Protected, _);
+        assert_verdict!(verdict(&pair, &[A, B]), Unprotected, Cause::Trouble { .. });
+        pair.play("order = 'b', do = 'swap'\nexpect = 'a PRIM Ready', within = '5s'");
+        pair.run_ms(3_000);
+        assert_eq!(verdict(&pair, &[A, B]).protection, expected);
     }
 }

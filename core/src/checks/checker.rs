@@ -150,10 +150,6 @@ impl Checker {
         self.runs() && self.state != ResourceState::Unknown
     }
 
-    pub(super) fn has_seen_up(&self) -> bool {
-        self.running.as_ref().is_some_and(|it| it.seen_up)
-    }
-
     /// Returns whether a part of the application is down, and has been up at most for a moment.
     pub(super) fn has_started_in_vain(&self, now: Instant) -> bool {
         self.settings.class == CheckerClass::Prim

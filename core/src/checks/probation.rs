@@ -69,7 +69,10 @@ impl Checks {
     /// Returns whether the running application has yet to work for as long as a drill demands.
     pub(super) fn is_unproven(&self) -> bool {
         let is_watched = self.application_checkers().any(|it| it.can_probe() || self.disk_stalls);
-        self.classes.prim && is_watched && (!self.has_had_last_look || self.is_confirming())
+        self.classes.prim
+            && is_watched
+            && self.unprobed().next().is_none()
+            && (!self.has_had_last_look || self.is_confirming())
     }
 
     fn application_checkers(&self) -> impl Iterator<Item = &Checker> {
@@ -81,13 +84,8 @@ impl Checks {
         self.application_checkers().map(Checker::can_probe).max() == Some(false)
     }
 
-    pub(super) fn unprobed(&self) -> Vec<String> {
-        let is_unprobed = |it: &&Checker| {
-            let has_proved = it.has_seen_up() && self.start == StartProgress::Proved;
-            self.classes.prim && it.runs() && !it.can_probe() && !has_proved
-        };
-        let all = self.application_checkers().filter(is_unprobed);
-        all.map(|it| it.settings().resource.to_string()).collect()
+    pub(super) fn unprobed(&self) -> impl Iterator<Item = &Checker> {
+        self.application_checkers().filter(|it| self.classes.prim && it.runs() && !it.can_probe())
     }
 
     /// Returns the checkers whose first probe is still running.
@@ -109,6 +107,7 @@ impl Checks {
             && self.failover.pending_action().is_none()
             && self.handlers.is_empty()
             && !self.is_unwatched()
+            && self.unprobed().next().is_none()
             && !self.checkers.iter().any(Checker::is_late)
             && self.undecided().next().is_none()
     }
@@ -127,7 +126,8 @@ impl Checks {
     /// This function is called after every input and every timeout.
     pub(super) fn watch_start(&mut self, now: Instant, out: &mut Out<ChecksOutput>) {
         // A power cut may come before the repair. A slow start or a glitch clears itself at once.
-        let is_missing = self.application_checkers().any(|it| it.is_long_late(now));
+        let is_missing = self.application_checkers().any(|it| it.is_long_late(now))
+            || self.start != StartProgress::Proved && self.unprobed().next().is_some();
         if self.classes.prim && (is_missing || self.has_died_early()) && !self.is_on_probation() {
             self.begin_probation(Duration::ZERO);
             self.persist(now, None, out);

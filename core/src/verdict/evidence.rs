@@ -187,6 +187,12 @@ impl<'a> Member<'a> {
         {
             return Some(VerdictCause::CheckFails { node, resources: rule.resources.clone() });
         }
+        if let Some(resource) = status.checks.unprobed.first() {
+            let problem = format!(
+                "the checker {resource} cannot run its probe, so the application may be down"
+            );
+            return Some(VerdictCause::Trouble { node, problem });
+        }
         let script = ScriptName::StartPrim.file_name().to_owned();
         (status.is_on_probation() && status.phase == Phase::Ready)
             .then_some(VerdictCause::StartFailed { node, script, did_not_last: true })

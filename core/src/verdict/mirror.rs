@@ -220,17 +220,9 @@ fn weakness(primary: &Member<'_>, other: &Member<'_>) -> Option<VerdictCause> {
     if own_report.or_else(heard).or_else(switched) == Some(false) {
         return Some(VerdictCause::FailoverOff { node });
     }
-    primary.defect().or_else(|| other.defect()).or_else(|| unobserved_start(primary))
-}
-
-/// Returns a cause if a checker has yet to find out whether the application has started.
-fn unobserved_start(primary: &Member<'_>) -> Option<VerdictCause> {
-    let (checks, node) = (&primary.status()?.checks, primary.name());
-    let Some(resource) = checks.unprobed.first() else {
-        return checks.awaits_first_finding.then_some(VerdictCause::Changing { node });
-    };
-    let problem = format!("the checker {resource} cannot run its probe (the log says why)");
-    Some(VerdictCause::Trouble { node, problem })
+    let pending = primary.status().filter(|it| it.checks.awaits_first_finding);
+    let starting = pending.map(|_| VerdictCause::Changing { node: primary.name() });
+    primary.defect().or_else(|| other.defect()).or(starting)
 }
 
 /// Returns a failure of the application that matters more than a missing secondary. The first
@@ -241,6 +233,7 @@ fn failing_application(primary: &Member<'_>) -> Option<VerdictCause> {
     primary.defect().filter(|cause| match cause {
         VerdictCause::CheckFails { .. } => has_failed || status.checks.late.is_empty(),
         VerdictCause::StartFailed { did_not_last: true, .. } => status.checks.is_unproven,
+        VerdictCause::Trouble { .. } => !status.checks.unprobed.is_empty(),
         _ => false,
     })
 }
