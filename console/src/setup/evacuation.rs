@@ -111,7 +111,13 @@ impl NodeEvacuation {
                 }
             }
             self.prove(&plan.before, successors, &plan.in_service()).await?;
-            let left = self.settled_survey().await?.departures()?;
+            let survey = self.settled_survey().await?;
+            for (name, _) in &plan.departures {
+                if survey.primary_elsewhere(name).is_some_and(|(_, it)| is_unwatched(it)) {
+                    (self.report)(&format!("{name}: not all checkers work, so try it yourself\n"))?;
+                }
+            }
+            let left = survey.departures()?;
             left.first().map_or(Ok(()), |(name, _)| bail!("{name} was started meanwhile"))
         };
         let emptied = without_failback(&self.client, Box::pin(emptied)).await;
@@ -192,9 +198,6 @@ impl NodeEvacuation {
         match self.await_takeover(to, name, &[State::Alone]).await {
             Ok(status) => {
                 (self.report)(&format!("{name}: runs on {to}\n"))?;
-                if is_unwatched(&status) {
-                    (self.report)("  not all checkers work there, so try the application\n")?;
-                }
                 Ok(Some(Successor { node: to.clone(), status }))
             }
             Err(failure) => bail!("{failure:#}{}", log_advice(to, name)),

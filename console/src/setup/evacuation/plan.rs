@@ -8,6 +8,7 @@ use havre_core::status::{
 };
 use thiserror::Error;
 
+use super::proof::lacks_proof;
 use crate::cluster_status::groups::dependencies;
 
 /// Returns whether a module has settled in one of `states`.
@@ -114,7 +115,7 @@ impl EvacuationSurvey {
             for there in node.modules.iter().filter(is_standby) {
                 ensure!(
                     !(there.is_on_probation() && matches!(there.state, State::Prim | State::Alone))
-                        || there.checks.is_unproven,
+                        || lacks_proof(there),
                     "{} did not keep running on {}: try again when a start there has lasted, or \
                      move it back with `havre swap`",
                     there.name,

@@ -23,21 +23,19 @@ pub(super) struct Successor {
 }
 
 impl Successor {
-    /// Returns the primary on another node, if its application has only just started.
+    /// Returns the primary on another node, if its start has yet to be proved.
     pub(super) fn unproven(survey: &EvacuationSurvey, name: &str) -> Option<Self> {
         let (node, status) = survey.primary_elsewhere(name)?;
-        status.checks.is_unproven.then(|| Self { node: node.name.clone(), status: status.clone() })
+        lacks_proof(status).then(|| Self { node: node.name.clone(), status: status.clone() })
     }
+}
+
+pub(super) fn lacks_proof(module: &ModuleStatus) -> bool {
+    module.checks.is_unproven || module.is_on_probation() && !module.checks.unprobed.is_empty()
 }
 
 pub(super) const fn is_unwatched(module: &ModuleStatus) -> bool {
     is_unchecked(module) || !module.checks.unprobed.is_empty()
-}
-
-/// Returns a resource that `from` could probe, but the new primary cannot.
-fn newly_unprobed<'a>(from: &NodeStatus, now: &'a ModuleStatus) -> Option<&'a String> {
-    let before = from.modules.iter().find(|it| it.name == now.name && it.state == State::Prim)?;
-    now.checks.unprobed.iter().find(|it| !before.checks.unprobed.contains(it))
 }
 
 fn lacks_peer(error: &anyhow::Error) -> bool {
@@ -52,13 +50,13 @@ impl NodeEvacuation {
         mut all: Vec<Successor>,
         stopped: &[&str],
     ) -> Result<()> {
-        let mut proof = self.await_proofs(node, &all).await;
+        let mut proof = self.await_proofs(&all).await;
         // A secondary can afford to wait for the other daemon, because it fails over by itself.
         if stopped.is_empty()
             && proof.as_ref().is_err_and(|(_, why)| lacks_peer(why))
             && self.await_new_daemon(&mut all).await.is_ok()
         {
-            proof = self.await_proofs(node, &all).await;
+            proof = self.await_proofs(&all).await;
         }
         let Err((index, failure)) = proof else { return Ok(()) };
         let sequel = self.fail_back(node, &all[index].node, &all[index].status.name, stopped).await;
@@ -66,15 +64,11 @@ impl NodeEvacuation {
     }
 
     /// An error comes with the index of the application that has failed.
-    async fn await_proofs(
-        &self,
-        from: &NodeStatus,
-        all: &[Successor],
-    ) -> Result<(), (usize, anyhow::Error)> {
+    async fn await_proofs(&self, all: &[Successor]) -> Result<(), (usize, anyhow::Error)> {
         // One application may die while a later one is being watched.
         for index in (0..all.len()).chain(0..all.len()) {
-            let proof = self
-                .retry(self.retry_limit(), lacks_daemon, || self.await_proof(from, &all[index]));
+            let proof =
+                self.retry(self.retry_limit(), lacks_daemon, || self.await_proof(&all[index]));
             proof.await.map_err(|why| (index, why))?;
         }
         Ok(())
@@ -94,7 +88,7 @@ impl NodeEvacuation {
         let survey = self.survey().await?;
         for module in survey.own.modules.iter().filter(|it| it.stays_stopped()) {
             if let Some(successor) = Successor::unproven(&survey, &module.name)
-                && let Err(failure) = self.await_proof(&survey.own, &successor).await
+                && let Err(failure) = self.await_proof(&successor).await
             {
                 bail!("{failure:#}\n  to fail back, run: havre -H {} start --all", survey.own.name);
             }
@@ -103,7 +97,7 @@ impl NodeEvacuation {
     }
 
     /// Waits until the checkers have seen the application work for as long as a drill demands.
-    async fn await_proof(&self, from: &NodeStatus, successor: &Successor) -> Result<()> {
+    async fn await_proof(&self, successor: &Successor) -> Result<()> {
         let Successor { node, status } = successor;
         let (name, other) = (&status.name, self.client.clone().on_node(node));
         if other.module_status(name).await?.checks.is_unproven {
@@ -115,7 +109,7 @@ impl NodeEvacuation {
         let is_decided = |now: &ModuleStatus| !runs(now) || !now.checks.is_unproven;
         let seconds = self.timeout_seconds.saturating_add(PROOF_TIME_MAX.as_secs());
         let last = self.watch(&other, name, seconds, is_decided).await?;
-        let unprobed = newly_unprobed(from, &last);
+        let unprobed = last.checks.unprobed.first();
         let failure = match unprobed {
             Some(resource) => format!("{name}: {resource} cannot run its probe on {node}"),
             None => format!("{name} has not kept running on {node}"),
@@ -129,7 +123,7 @@ impl NodeEvacuation {
             other.report_failed_start(name).await.context(failure.clone())?;
         }
         let is_in_doubt =
-            last.checks.is_unproven || is_silenced || is_unwatched(&last) && last.is_on_probation();
+            last.checks.is_unproven || is_silenced || is_unchecked(&last) && last.is_on_probation();
         ensure!(runs(&last) && !is_in_doubt, failure);
         Ok(())
     }
