@@ -75,7 +75,8 @@ impl RunningDrill<'_> {
             // The failover rules decide whether "down" is a failure or only a slow start.
             let down = checkers.iter().filter(|it| state(it) == Some(ResourceState::Down));
             missing = down.map(|it| format!("{} is down", it.resource)).collect();
-            missing.extend(status.checks.unprobed.iter().map(|it| format!("{it} cannot probe")));
+            let unprobed = status.checks.unprobed.join(", ");
+            ensure!(unprobed.is_empty(), "{unprobed} cannot run its probe on {node}");
             let works = checkers.iter().all(|it| state(it) == Some(ResourceState::Up));
             works_since = works.then(|| works_since.unwrap_or_else(Instant::now));
             worked_at = if works { Instant::now() } else { worked_at };
