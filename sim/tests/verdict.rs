@@ -620,6 +620,7 @@ fn a_secondary_that_has_said_nothing_since_its_stream_ended_is_not_called_resync
 #[test]
 fn a_start_proves_nothing_while_its_checker_cannot_run_a_probe() {
     let mut pair = watched_pair("tcp");
+    pair.play("power_cut = 'b'\nexpect = 'a ALONE Ready', within = '5s'");
     report_failed_drill(&mut pair, A);
     for (then, is_on_probation) in [("silent", true), ("works", false)] {
         pair.play(&format!("check = 'a', of = 'tcp.app', do = '{then}'"));
@@ -637,10 +638,26 @@ fn a_checker_that_cannot_probe_is_named_and_an_unproved_start_is_remembered() {
              expect = 'b PRIM Ready', within = '5s'
              after = '{lasts}', check = 'b', of = 'tcp.app', do = 'silent'"
         ));
-        pair.run_ms(25_000);
+        pair.run_ms(12_000);
         assert_verdict!(verdict(&pair, &[A, B]), Unprotected, Cause::Trouble { .. });
         pair.play("order = 'b', do = 'swap'\nexpect = 'a PRIM Ready', within = '5s'");
         pair.run_ms(3_000);
         assert_eq!(verdict(&pair, &[A, B]).protection, expected);
+    }
+}
+
+#[test]
+fn an_application_that_cannot_be_probed_moves_once() {
+    for (lasts, stays) in [("1s", "15s"), ("15s", "2min")] {
+        watched_pair("tcp").play(&format!(
+            "load = 'off'
+             order = 'a', do = 'swap'
+             expect = 'b PRIM Ready', within = '5s'
+             after = '{lasts}', check = 'b', of = 'tcp.app', do = 'silent'
+             hold = 'b PRIM Ready', for = '{stays}'
+             expect = 'a PRIM Ready', within = '40s'
+             check = 'a', of = 'tcp.app', do = 'silent'
+             hold = 'a PRIM Ready', for = '6min'"
+        ));
     }
 }

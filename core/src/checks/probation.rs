@@ -19,6 +19,9 @@ pub(super) const FIRST_MOMENTS: Duration = Duration::from_secs(2);
 /// How long the proof of a start waits for a checker program that has no timeout.
 const LAST_LOOK_LIMIT: Duration = Duration::from_secs(20);
 
+/// After a start was proved, how long a checker may be unable to probe before a probation begins.
+const UNPROBED_LIMIT: Duration = Duration::from_mins(2);
+
 /// The detector in whose name a drill or an evacuation reports that the application does not last
 /// on a node. An earlier release counts the report as one ordinary failure.
 pub const DRILL_DETECTOR: &str = "havre-drill";
@@ -35,6 +38,11 @@ pub(super) enum StartProgress {
 impl Checks {
     pub const fn is_on_probation(&self) -> bool {
         self.record.probation.is_some()
+    }
+
+    /// Returns whether a probation cannot end, because a checker cannot run its probe.
+    pub const fn is_unprovable(&self) -> bool {
+        self.is_on_probation() && self.unprobed_since.is_some()
     }
 
     /// Demands that the application works for `span` from now on. The caller saves the record.
@@ -71,7 +79,7 @@ impl Checks {
         let is_watched = self.application_checkers().any(|it| it.can_probe() || self.disk_stalls);
         self.classes.prim
             && is_watched
-            && self.unprobed().next().is_none()
+            && self.unprobed_since.is_none()
             && (!self.has_had_last_look || self.is_confirming())
     }
 
@@ -107,7 +115,7 @@ impl Checks {
             && self.failover.pending_action().is_none()
             && self.handlers.is_empty()
             && !self.is_unwatched()
-            && self.unprobed().next().is_none()
+            && self.unprobed_since.is_none()
             && !self.checkers.iter().any(Checker::is_late)
             && self.undecided().next().is_none()
     }
@@ -125,9 +133,13 @@ impl Checks {
 
     /// This function is called after every input and every timeout.
     pub(super) fn watch_start(&mut self, now: Instant, out: &mut Out<ChecksOutput>) {
+        let since = self.unprobed().next().map(|_| self.unprobed_since.unwrap_or(now));
+        self.unprobed_since = since;
         // A power cut may come before the repair. A slow start or a glitch clears itself at once.
         let is_missing = self.application_checkers().any(|it| it.is_long_late(now))
-            || self.start != StartProgress::Proved && self.unprobed().next().is_some();
+            || self.unprobed_since.is_some_and(|since| {
+                self.start != StartProgress::Proved || now >= since + UNPROBED_LIMIT
+            });
         if self.classes.prim && (is_missing || self.has_died_early()) && !self.is_on_probation() {
             self.begin_probation(Duration::ZERO);
             self.persist(now, None, out);

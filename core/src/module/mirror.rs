@@ -283,6 +283,8 @@ pub struct Mirror {
     after_failure: FailureSequel,
     /// Whether the checkers have found a start to be in vain, and no later start has lasted.
     is_on_probation: bool,
+    /// Whether that probation cannot end, because a checker cannot run its probe.
+    is_unprovable: bool,
     /// See [`StartOutlook::Futile`](crate::wire::message::StartOutlook::Futile).
     restarts_in_vain: bool,
     edition: EditionWatch,
@@ -363,6 +365,7 @@ impl Mirror {
             takeover_failure: beginning.saved.record.takeover_failure.clone(),
             after_failure: FailureSequel::Nothing,
             is_on_probation: beginning.saved.checks.probation.is_some(),
+            is_unprovable: false,
             restarts_in_vain: false,
             edition: EditionWatch::default(),
             restraint: MirrorRestraint::default(),

@@ -66,6 +66,8 @@ pub enum ChecksRequest {
     Holds(bool),
     /// Set whether the last start on this node has failed to last.
     Probation(bool),
+    /// See [`Checks::is_unprovable`].
+    Unprovable(bool),
 }
 
 /// A module whose application is checked.
@@ -99,6 +101,8 @@ pub struct ModuleChecks {
     starts: u64,
     /// The last [`ChecksRequest::Probation`].
     is_on_probation: bool,
+    /// The last [`ChecksRequest::Unprovable`].
+    is_unprovable: bool,
 }
 
 impl ModuleChecks {
@@ -117,6 +121,7 @@ impl ModuleChecks {
         let links = links.map(|link| ResourceName::new("heartbeat", link)).collect();
         Self {
             is_on_probation: checks.is_on_probation(),
+            is_unprovable: false,
             checks,
             links,
             reported: ModuleFacts::default(),
@@ -396,6 +401,10 @@ impl ModuleChecks {
         if self.checks.is_on_probation() != self.is_on_probation {
             self.is_on_probation ^= true;
             kind.on_checks_request(now, ChecksRequest::Probation(self.is_on_probation), out);
+        }
+        if self.checks.is_unprovable() != self.is_unprovable {
+            self.is_unprovable ^= true;
+            kind.on_checks_request(now, ChecksRequest::Unprovable(self.is_unprovable), out);
         }
         for action in actions.drain() {
             match action {

@@ -191,7 +191,8 @@ pub enum StartOutlook {
     /// Its last start has failed, or something keeps the application from starting now.
     Doubtful,
     Good,
-    /// It restarts the application in vain, and would hand it over if the peer could start it.
+    /// It restarts the application in vain or cannot probe it, and would hand it over if the peer
+    /// could start it.
     Futile,
 }
 

@@ -81,8 +81,13 @@ impl Mirror {
         }
     }
 
+    /// Returns whether the application should move, because nothing would notice its death here.
+    fn lacks_checker(&self) -> bool {
+        self.is_unprovable && self.settings.retries && self.settings.failover
+    }
+
     fn start_outlook(&self) -> StartOutlook {
-        if self.restarts_in_vain {
+        if self.restarts_in_vain || self.lacks_checker() {
             StartOutlook::Futile
         } else if self.has_failed_takeover() || self.application_obstacle().is_some() {
             StartOutlook::Doubtful
@@ -131,7 +136,9 @@ impl Mirror {
         let full = self.storage.lack_of_room().filter(|_| !is_peer_as_bad);
         let cut_off =
             || "this node reaches neither the witness nor all heartbeat networks".to_owned();
-        full.map(|it| it.to_string()).or(is_cut_off.then(cut_off))
+        let unprobed = (self.lacks_checker() && !is_peer_as_bad)
+            .then(|| "a checker of the application cannot run its probe".to_owned());
+        full.map(|it| it.to_string()).or(is_cut_off.then(cut_off)).or(unprobed)
     }
 
     /// Turns a restart into a switchover if the application does not work here, and the peer is
