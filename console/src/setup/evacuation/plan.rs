@@ -8,7 +8,6 @@ use havre_core::status::{
 };
 use thiserror::Error;
 
-use super::proof::lacks_proof;
 use crate::cluster_status::groups::dependencies;
 
 /// Returns whether a module has settled in one of `states`.
@@ -115,8 +114,8 @@ impl EvacuationSurvey {
             for there in node.modules.iter().filter(is_standby) {
                 ensure!(
                     !(there.is_on_probation() && matches!(there.state, State::Prim | State::Alone))
-                        || lacks_proof(there),
-                    "{} did not keep running on {}: try again when a start there has lasted, or \
+                        || there.checks.is_unproven,
+                    "{} is not known to work on {}: try again when a start there has lasted, or \
                      move it back with `havre swap`",
                     there.name,
                     node.name

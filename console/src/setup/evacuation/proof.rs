@@ -26,12 +26,8 @@ impl Successor {
     /// Returns the primary on another node, if its start has yet to be proved.
     pub(super) fn unproven(survey: &EvacuationSurvey, name: &str) -> Option<Self> {
         let (node, status) = survey.primary_elsewhere(name)?;
-        lacks_proof(status).then(|| Self { node: node.name.clone(), status: status.clone() })
+        status.checks.is_unproven.then(|| Self { node: node.name.clone(), status: status.clone() })
     }
-}
-
-pub(super) fn lacks_proof(module: &ModuleStatus) -> bool {
-    module.checks.is_unproven || module.is_on_probation() && !module.checks.unprobed.is_empty()
 }
 
 pub(super) const fn is_unwatched(module: &ModuleStatus) -> bool {
