@@ -647,7 +647,7 @@ fn a_checker_that_cannot_probe_is_named_and_an_unproved_start_is_remembered() {
 }
 
 #[test]
-fn an_application_that_cannot_be_probed_moves_once() {
+fn an_application_that_cannot_be_probed_moves_and_gives_each_node_one_more_try() {
     for (lasts, stays) in [("1s", "15s"), ("15s", "2min")] {
         watched_pair("tcp").play(&format!(
             "load = 'off'
@@ -657,7 +657,12 @@ fn an_application_that_cannot_be_probed_moves_once() {
              hold = 'b PRIM Ready', for = '{stays}'
              expect = 'a PRIM Ready', within = '40s'
              check = 'a', of = 'tcp.app', do = 'silent'
-             hold = 'a PRIM Ready', for = '6min'"
+             hold = 'a PRIM Ready', for = '5min'
+             expect = 'b PRIM Ready', within = '1min'
+             check = 'b', of = 'tcp.app', do = 'silent'
+             expect = 'a PRIM Ready', within = '6min'
+             check = 'a', of = 'tcp.app', do = 'silent'
+             hold = 'a PRIM Ready', for = '7min'"
         ));
     }
 }

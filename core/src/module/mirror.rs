@@ -285,6 +285,7 @@ pub struct Mirror {
     is_on_probation: bool,
     /// Whether that probation cannot end, because a checker cannot run its probe.
     is_unprovable: bool,
+    second_chance: placement::SecondChance,
     /// See [`StartOutlook::Futile`](crate::wire::message::StartOutlook::Futile).
     restarts_in_vain: bool,
     edition: EditionWatch,
@@ -366,6 +367,7 @@ impl Mirror {
             after_failure: FailureSequel::Nothing,
             is_on_probation: beginning.saved.checks.probation.is_some(),
             is_unprovable: false,
+            second_chance: placement::SecondChance::Unused,
             restarts_in_vain: false,
             edition: EditionWatch::default(),
             restraint: MirrorRestraint::default(),

@@ -77,6 +77,7 @@ impl Mirror {
             }
             _ => {}
         }
+        self.weigh_second_chance(now);
         self.move_if_handicapped(now, out);
         if let Some(claim) = self.peer.early.take() {
             self.claimed(now, &claim, out);

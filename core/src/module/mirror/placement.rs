@@ -28,6 +28,16 @@ pub(super) const HANDICAP_DELAY: Duration = Duration::from_secs(15);
 /// The same, if the secondary may be unable to start the application. Only a try can tell.
 pub(super) const DOUBTFUL_DELAY: Duration = Duration::from_mins(5);
 
+/// A node on probation may have been repaired, so it is tried if the primary keeps failing too.
+/// It gets only one such try, because two nodes that are equally bad must not take turns for ever.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub(super) enum SecondChance {
+    Unused,
+    DueAt(Instant),
+    Offered,
+    Spent,
+}
+
 /// What this node reaches.
 #[derive(Debug, Clone, Copy, Default, serde::Serialize, serde::Deserialize)]
 pub struct NetworkReach {
@@ -155,6 +165,22 @@ impl Mirror {
             && peer.is_some_and(|it| it.start == StartOutlook::Good && it.has_room)
             && !self.clients.is_other_cut_off(now);
         if moves { ModuleCall { verb: ModuleAction::Swap, services: None, ..call } } else { call }
+    }
+
+    /// The peer's heartbeats cause regular calls.
+    pub(super) fn weigh_second_chance(&mut self, now: Instant) {
+        use SecondChance::{DueAt, Offered, Spent, Unused};
+        let peer = self.summary().and_then(|it| it.fitness).map(|it| it.start);
+        self.second_chance = match self.second_chance {
+            _ if !self.is_on_probation => Unused,
+            Spent => Spent,
+            Offered if self.application => Spent,
+            Offered if peer != Some(StartOutlook::Good) => Offered,
+            _ if self.application || peer != Some(StartOutlook::Futile) => Unused,
+            DueAt(at) if now >= at => Offered,
+            Unused => DueAt(now + DOUBTFUL_DELAY),
+            unchanged => unchanged,
+        };
     }
 
     /// Starts a switchover if a handicap has lasted. The peer's heartbeats cause regular calls.
