@@ -128,11 +128,11 @@ words! {
         "The script {script} failed on {node}." "Le script {script} a échoué sur {node}."
         "Das Skript {script} ist auf {node} fehlgeschlagen." "El script {script} falló en {node}.";
     did_not_last(node)
-        "The application did not appear or did not keep running after a start on {node}."
-        "L’application n’est pas apparue ou n’est pas restée en marche après un démarrage \
-         sur {node}."
-        "Die Anwendung lief nach einem Start auf {node} nicht an oder nicht weiter."
-        "La aplicación no apareció o no siguió funcionando tras un inicio en {node}.";
+        "No checker has seen the application keep running after a start on {node}."
+        "Aucun contrôle n’a vu l’application rester en marche après un démarrage sur {node}."
+        "Keine Prüfung hat die Anwendung nach einem Start auf {node} weiterlaufen sehen."
+        "Ninguna comprobación ha visto que la aplicación siga funcionando tras un inicio en \
+         {node}.";
     watches_start(node)
         "Havre is watching the new start. If it fails too, check the log of {node}."
         "Havre surveille le nouveau démarrage. S’il échoue aussi, consultez le journal de {node}."
