@@ -630,8 +630,11 @@ fn a_start_proves_nothing_while_its_checker_cannot_run_a_probe() {
 }
 
 #[test]
-fn a_checker_that_cannot_probe_is_named_and_an_unproved_start_is_remembered() {
-    for (lasts, expected) in [("1s", Protection::Unprotected), ("15s", Protection::Protected)] {
+fn a_checker_that_cannot_probe_is_named_and_remembered_until_it_has_seen_the_application() {
+    use Protection::{Protected, Unprotected};
+    for (lasts, then, expected) in
+        [("1s", "silent", Unprotected), ("15s", "silent", Unprotected), ("15s", "works", Protected)]
+    {
         let mut pair = watched_pair("tcp");
         pair.play(&format!(
             "order = 'a', do = 'swap'
@@ -640,7 +643,11 @@ fn a_checker_that_cannot_probe_is_named_and_an_unproved_start_is_remembered() {
         ));
         pair.run_ms(12_000);
         assert_verdict!(verdict(&pair, &[A, B]), Unprotected, Cause::Trouble { .. });
-        pair.play("order = 'b', do = 'swap'\nexpect = 'a PRIM Ready', within = '5s'");
+        pair.play(&format!(
+            "check = 'b', of = 'tcp.app', do = '{then}'
+             after = '10s', order = 'b', do = 'swap'
+             expect = 'a PRIM Ready', within = '5s'"
+        ));
         pair.run_ms(3_000);
         assert_eq!(verdict(&pair, &[A, B]).protection, expected);
     }

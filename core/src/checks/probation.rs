@@ -11,6 +11,7 @@ use crate::{
     resource::ResourceState,
     rules::RuleAction,
     time::Instant,
+    wire::message::ProbeAbility,
 };
 
 /// If the application dies within this time, its start counts as failed.
@@ -19,7 +20,7 @@ pub(super) const FIRST_MOMENTS: Duration = Duration::from_secs(2);
 /// How long the proof of a start waits for a checker program that has no timeout.
 const LAST_LOOK_LIMIT: Duration = Duration::from_secs(20);
 
-/// After a start was proved, how long a checker may be unable to probe before a probation begins.
+/// How long a checker may be unable to probe before that moves an established application.
 const UNPROBED_LIMIT: Duration = Duration::from_mins(2);
 
 /// The detector in whose name a drill or an evacuation reports that the application does not last
@@ -40,9 +41,13 @@ impl Checks {
         self.record.probation.is_some()
     }
 
-    /// Returns whether a probation cannot end, because a checker cannot run its probe.
-    pub const fn is_unprovable(&self) -> bool {
-        self.is_on_probation() && self.unprobed_since.is_some()
+    pub fn probe_ability(&self, now: Instant) -> ProbeAbility {
+        let is_new = self.classes.prim && self.start != StartProgress::Proved;
+        match self.unprobed_since {
+            None => ProbeAbility::Intact,
+            Some(since) if is_new || now >= since + UNPROBED_LIMIT => ProbeAbility::Lost,
+            Some(_) => ProbeAbility::Interrupted,
+        }
     }
 
     /// Demands that the application works for `span` from now on. The caller saves the record.
@@ -137,9 +142,7 @@ impl Checks {
         self.unprobed_since = since;
         // A power cut may come before the repair. A slow start or a glitch clears itself at once.
         let is_missing = self.application_checkers().any(|it| it.is_long_late(now))
-            || self.unprobed_since.is_some_and(|since| {
-                self.start != StartProgress::Proved || now >= since + UNPROBED_LIMIT
-            });
+            || self.unprobed_since.is_some();
         if self.classes.prim && (is_missing || self.has_died_early()) && !self.is_on_probation() {
             self.begin_probation(Duration::ZERO);
             self.persist(now, None, out);

@@ -78,7 +78,7 @@ use crate::{
     status::{Phase, QuarantinedFiles, ResyncProgress, State, StateReason, WaitReason},
     storage::StorageMonitor,
     time::Instant,
-    wire::message::{Claim, ClaimDecision, MirrorSummary},
+    wire::message::{Claim, ClaimDecision, MirrorSummary, ProbeAbility},
 };
 
 use self::{
@@ -283,8 +283,7 @@ pub struct Mirror {
     after_failure: FailureSequel,
     /// Whether the checkers have found a start to be in vain, and no later start has lasted.
     is_on_probation: bool,
-    /// Whether that probation cannot end, because a checker cannot run its probe.
-    is_unprovable: bool,
+    probes: ProbeAbility,
     second_chance: placement::SecondChance,
     /// See [`StartOutlook::Futile`](crate::wire::message::StartOutlook::Futile).
     restarts_in_vain: bool,
@@ -366,7 +365,7 @@ impl Mirror {
             takeover_failure: beginning.saved.record.takeover_failure.clone(),
             after_failure: FailureSequel::Nothing,
             is_on_probation: beginning.saved.checks.probation.is_some(),
-            is_unprovable: false,
+            probes: ProbeAbility::Intact,
             second_chance: placement::SecondChance::Unused,
             restarts_in_vain: false,
             edition: EditionWatch::default(),

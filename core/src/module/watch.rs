@@ -18,6 +18,7 @@ use crate::{
     rules::RuleAction,
     status::{ModuleStatus, Refusal, RefusalCode, WaitReason},
     time::Instant,
+    wire::message::ProbeAbility,
 };
 
 /// The maximum number of exchanges between a module and its checks for one input. Exceeding it
@@ -66,8 +67,8 @@ pub enum ChecksRequest {
     Holds(bool),
     /// Set whether the last start on this node has failed to last.
     Probation(bool),
-    /// See [`Checks::is_unprovable`].
-    Unprovable(bool),
+    /// Set whether the checkers can probe the application.
+    Probes(ProbeAbility),
 }
 
 /// A module whose application is checked.
@@ -101,8 +102,8 @@ pub struct ModuleChecks {
     starts: u64,
     /// The last [`ChecksRequest::Probation`].
     is_on_probation: bool,
-    /// The last [`ChecksRequest::Unprovable`].
-    is_unprovable: bool,
+    /// The last [`ChecksRequest::Probes`].
+    probes: ProbeAbility,
 }
 
 impl ModuleChecks {
@@ -121,7 +122,7 @@ impl ModuleChecks {
         let links = links.map(|link| ResourceName::new("heartbeat", link)).collect();
         Self {
             is_on_probation: checks.is_on_probation(),
-            is_unprovable: false,
+            probes: ProbeAbility::Intact,
             checks,
             links,
             reported: ModuleFacts::default(),
@@ -402,9 +403,9 @@ impl ModuleChecks {
             self.is_on_probation ^= true;
             kind.on_checks_request(now, ChecksRequest::Probation(self.is_on_probation), out);
         }
-        if self.checks.is_unprovable() != self.is_unprovable {
-            self.is_unprovable ^= true;
-            kind.on_checks_request(now, ChecksRequest::Unprovable(self.is_unprovable), out);
+        let probes = self.checks.probe_ability(now);
+        if std::mem::replace(&mut self.probes, probes) != probes {
+            kind.on_checks_request(now, ChecksRequest::Probes(probes), out);
         }
         for action in actions.drain() {
             match action {

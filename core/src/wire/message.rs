@@ -102,6 +102,17 @@ pub enum ClientReach {
     Silence,
 }
 
+/// Whether the checkers of a running application can run their probes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub enum ProbeAbility {
+    #[default]
+    Intact,
+    /// A checker cannot probe, but that may still be a glitch.
+    Interrupted,
+    /// The clients are better off on another node, where the application's death would be noticed.
+    Lost,
+}
+
 /// The periodic liveness message between two nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Heartbeat {

@@ -42,7 +42,7 @@ impl CheckedModule for FarmModule {
             // A farm has no failover, and no secondary.
             ChecksRequest::Failover(_)
             | ChecksRequest::Probation(_)
-            | ChecksRequest::Unprovable(_)
+            | ChecksRequest::Probes(_)
             | ChecksRequest::Depends(_) => {}
             ChecksRequest::Holds(holds) => self.runner.holds = holds,
         }

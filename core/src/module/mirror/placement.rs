@@ -18,7 +18,7 @@ use crate::{
     module::{procedure::StopGoal, runner::ModuleKind},
     status::{ClientSilence, Phase, State},
     time::Instant,
-    wire::message::{ClientReach, ServingFitness, StartOutlook, WitnessSighting},
+    wire::message::{ClientReach, ProbeAbility, ServingFitness, StartOutlook, WitnessSighting},
 };
 
 /// How long a handicap must last. If it hits both nodes, the secondary notices it within this time:
@@ -93,7 +93,7 @@ impl Mirror {
 
     /// Returns whether the application should move, because nothing would notice its death here.
     fn lacks_checker(&self) -> bool {
-        self.is_unprovable && self.settings.retries && self.settings.failover
+        self.probes == ProbeAbility::Lost && self.settings.retries && self.settings.failover
     }
 
     fn start_outlook(&self) -> StartOutlook {
