@@ -654,22 +654,28 @@ fn a_checker_that_cannot_probe_is_named_and_remembered_until_it_has_seen_the_app
 }
 
 #[test]
-fn an_application_that_cannot_be_probed_moves_and_gives_each_node_one_more_try() {
-    for (lasts, stays) in [("1s", "15s"), ("15s", "2min")] {
-        watched_pair("tcp").play(&format!(
+fn an_application_that_cannot_be_probed_moves_and_tries_each_node_after_a_growing_pause() {
+    let moved = |lasts: &str, stays: &str| {
+        let mut pair = watched_pair("tcp");
+        pair.play(&format!(
             "load = 'off'
              order = 'a', do = 'swap'
              expect = 'b PRIM Ready', within = '5s'
              after = '{lasts}', check = 'b', of = 'tcp.app', do = 'silent'
              hold = 'b PRIM Ready', for = '{stays}'
-             expect = 'a PRIM Ready', within = '40s'
-             check = 'a', of = 'tcp.app', do = 'silent'
-             hold = 'a PRIM Ready', for = '5min'
-             expect = 'b PRIM Ready', within = '1min'
-             check = 'b', of = 'tcp.app', do = 'silent'
-             expect = 'a PRIM Ready', within = '6min'
-             check = 'a', of = 'tcp.app', do = 'silent'
-             hold = 'a PRIM Ready', for = '7min'"
+             expect = 'a PRIM Ready', within = '40s'"
         ));
-    }
+        pair
+    };
+    moved("15s", "2min");
+    moved("1s", "15s").play(
+        "check = 'a', of = 'tcp.app', do = 'silent'
+         hold = 'a PRIM Ready', for = '5min'
+         expect = 'b PRIM Ready', within = '1min'
+         check = 'b', of = 'tcp.app', do = 'silent'
+         expect = 'a PRIM Ready', within = '6min'
+         check = 'a', of = 'tcp.app', do = 'silent'
+         hold = 'a PRIM Ready', for = '20min'
+         expect = 'b PRIM Ready', within = '1min'",
+    );
 }

@@ -366,7 +366,7 @@ impl Mirror {
             after_failure: FailureSequel::Nothing,
             is_on_probation: beginning.saved.checks.probation.is_some(),
             probes: ProbeAbility::Intact,
-            second_chance: placement::SecondChance::Unused,
+            second_chance: placement::SecondChance::FIRST,
             restarts_in_vain: false,
             edition: EditionWatch::default(),
             restraint: MirrorRestraint::default(),

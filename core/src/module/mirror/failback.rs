@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use super::{
     Mirror, MirrorAction, MirrorMode, MirrorRecordPurpose, RoleSearch, SWAP_LIMIT,
-    SecondaryProgress, health::RESYNC_STALL, placement::SecondChance,
+    SecondaryProgress, health::RESYNC_STALL,
 };
 use crate::{
     effect::UnfinishedWork,
@@ -334,7 +334,7 @@ impl Mirror {
     /// Returns whether the application did not start or did not last when this node last tried.
     pub(super) fn has_failed_takeover(&self) -> bool {
         self.takeover_failure != Default::default()
-            || self.is_on_probation && self.second_chance != SecondChance::Offered
+            || self.is_on_probation && !self.second_chance.is_offered()
     }
 
     fn peer_is_started(&self) -> bool {

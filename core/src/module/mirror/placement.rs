@@ -28,14 +28,32 @@ pub(super) const HANDICAP_DELAY: Duration = Duration::from_secs(15);
 /// The same, if the secondary may be unable to start the application. Only a try can tell.
 pub(super) const DOUBTFUL_DELAY: Duration = Duration::from_mins(5);
 
+/// The pause before a [`SecondChance`] grows by this factor with each try, up to the maximum.
+const CHANCE_PAUSE_GROWTH: u32 = 4;
+const CHANCE_PAUSE_MAX: Duration = Duration::from_hours(24);
+
 /// A node on probation may have been repaired, so it is tried if the primary keeps failing too.
-/// It gets only one such try, because two nodes that are equally bad must not take turns for ever.
+/// The tries quickly become rare, because two nodes that are equally bad must not flap.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub(super) enum SecondChance {
+pub(super) struct SecondChance {
+    stage: ChanceStage,
+    /// How long the primary must keep failing before the next try.
+    pause: Duration,
+}
+
+impl SecondChance {
+    pub(super) const FIRST: Self = Self { stage: ChanceStage::Unused, pause: DOUBTFUL_DELAY };
+
+    pub(super) fn is_offered(self) -> bool {
+        self.stage == ChanceStage::Offered
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+enum ChanceStage {
     Unused,
     DueAt(Instant),
     Offered,
-    Spent,
 }
 
 /// What this node reaches.
@@ -169,16 +187,19 @@ impl Mirror {
 
     /// The peer's heartbeats cause regular calls.
     pub(super) fn weigh_second_chance(&mut self, now: Instant) {
-        use SecondChance::{DueAt, Offered, Spent, Unused};
+        use ChanceStage::{DueAt, Offered, Unused};
         let peer = self.summary().and_then(|it| it.fitness).map(|it| it.start);
-        self.second_chance = match self.second_chance {
-            _ if !self.is_on_probation => Unused,
-            Spent => Spent,
-            Offered if self.application => Spent,
+        let chance = &mut self.second_chance;
+        chance.stage = match chance.stage {
+            _ if !self.is_on_probation => return *chance = SecondChance::FIRST,
+            Offered if self.application => {
+                chance.pause = CHANCE_PAUSE_MAX.min(chance.pause * CHANCE_PAUSE_GROWTH);
+                Unused
+            }
             Offered if peer != Some(StartOutlook::Good) => Offered,
             _ if self.application || peer != Some(StartOutlook::Futile) => Unused,
             DueAt(at) if now >= at => Offered,
-            Unused => DueAt(now + DOUBTFUL_DELAY),
+            Unused => DueAt(now + chance.pause),
             unchanged => unchanged,
         };
     }
