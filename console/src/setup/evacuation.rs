@@ -113,7 +113,8 @@ impl NodeEvacuation {
             self.prove(&plan.before, successors, &plan.in_service()).await?;
             let survey = self.settled_survey().await?;
             for (name, _) in &plan.departures {
-                if survey.primary_elsewhere(name).is_some_and(|(_, it)| is_unwatched(it)) {
+                let serving = survey.elsewhere(name, &[State::Prim, State::Alone, State::Up]);
+                if serving.iter().any(|(_, it)| is_unwatched(it)) {
                     (self.report)(&format!("{name}: not all checkers work, so try it yourself\n"))?;
                 }
             }

@@ -98,7 +98,8 @@ impl Checks {
     }
 
     pub(super) fn unprobed(&self) -> impl Iterator<Item = &Checker> {
-        self.application_checkers().filter(|it| self.classes.prim && it.runs() && !it.can_probe())
+        let serves = self.classes.prim || self.classes.both && !self.classes.second;
+        self.application_checkers().filter(move |it| serves && it.runs() && !it.can_probe())
     }
 
     /// Returns the checkers whose first probe is still running.

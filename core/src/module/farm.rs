@@ -47,7 +47,7 @@ use crate::{
     mutant::{self, Mutant},
     status::{ClientSilence, DrainState, Phase, State, StateReason, WaitReason},
     time::Instant,
-    wire::message::{ClientReach, FarmSummary},
+    wire::message::{ClientReach, FarmSummary, ProbeAbility},
 };
 
 pub use self::settings::FarmSettings;
@@ -76,6 +76,7 @@ pub struct FarmModule {
     shares: FilterState,
     view: FarmView,
     clients: ReachComparison,
+    probes: ProbeAbility,
     /// Whether the application is running and may receive clients.
     open: bool,
     drain: DrainState,
@@ -122,6 +123,7 @@ impl FarmModule {
             shares: FilterState::new(&settings, beginning.last_number),
             view: FarmView::default(),
             clients: ReachComparison::default(),
+            probes: ProbeAbility::Intact,
             open: false,
             drain: DrainState::No,
             drain_stops: false,
@@ -271,6 +273,9 @@ impl FarmModule {
             holds: self.hold.is_some_and(|hold| now < hold),
         };
         let mut view = election::elect(own, &self.roster.candidates());
+        if view.leader == Some(slot) && self.settings.retries {
+            view.sharing = self.without_unprobed(slot, view.sharing);
+        }
         let known = self.view.sharing;
         if mutant::active(Mutant::FarmForgetsReturned) && known.len() > 1 {
             view.sharing = view.sharing.intersection(known);

@@ -73,6 +73,9 @@ fn weakness(member: &Member<'_>, judges: &[&Member<'_>]) -> Option<VerdictCause>
         Some(MemberStanding::Silent) => Some(VerdictCause::Silent { node }),
         Some(MemberStanding::OtherConfiguration) => Some(VerdictCause::NotConfigured { node }),
         Some(MemberStanding::Draining) => Some(VerdictCause::Drained { node }),
+        Some(_) if member.status().is_some_and(|it| !it.checks.unprobed.is_empty()) => {
+            member.defect()
+        }
         Some(_) => Some(VerdictCause::Changing { node }),
     }
 }

@@ -91,6 +91,8 @@ pub struct FarmSummary {
     pub held: Vec<BucketSet>,
     /// The field is `Unknown` before protocol version 3.
     pub clients: ClientReach,
+    /// The field is `Intact` before protocol version 3.
+    pub probes: ProbeAbility,
 }
 
 /// The result of a node's last probe of the clients' network.

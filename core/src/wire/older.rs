@@ -4,8 +4,8 @@
 use serde::{Deserialize, Serialize};
 
 use super::message::{
-    ClientReach, FarmHeartbeat, FarmSummary, Heartbeat, MirrorSummary, ServingFitness,
-    WitnessRequest, WitnessVerb,
+    ClientReach, FarmHeartbeat, FarmSummary, Heartbeat, MirrorSummary, ProbeAbility,
+    ServingFitness, WitnessRequest, WitnessVerb,
 };
 use crate::{
     generation::{Editions, Lineage},
@@ -110,6 +110,8 @@ struct FarmFields {
     held: Vec<BucketSet>,
     #[serde(skip)]
     clients: ClientReach,
+    #[serde(skip)]
+    probes: ProbeAbility,
 }
 
 #[derive(Serialize, Deserialize)]

@@ -375,6 +375,10 @@ pub(super) fn node_config(setup: &ClusterSetup, farm: &FarmSetup, host: HostId) 
     let read = module::parse(Path::new("userconfig.xml"), &text, &cluster, &BTreeMap::new());
     let mut config = read.unwrap_or_else(|errors| panic!("a farm's configuration: {errors}")).value;
     assert!(config.service.mode == ServiceMode::Farm, "the generated file configures a farm");
+    if !super::checks::checkers(setup).is_empty() {
+        config.checks = setup.checks.clone();
+    }
+    config.service.maxloop_retry = setup.restart_limit.retry;
     if let Some(site) = &setup.site {
         (config.service, config.user) = (site.config.service.clone(), site.config.user.clone());
         config.checks = site.config.checks.clone();

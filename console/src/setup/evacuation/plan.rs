@@ -95,7 +95,11 @@ impl EvacuationSurvey {
 
     /// Returns the other nodes where the module is Ready and in one of the given states. Each node
     /// comes with the module's status there.
-    fn elsewhere(&self, name: &str, states: &[State]) -> Vec<(&NodeStatus, &ModuleStatus)> {
+    pub(super) fn elsewhere(
+        &self,
+        name: &str,
+        states: &[State],
+    ) -> Vec<(&NodeStatus, &ModuleStatus)> {
         let all = self.others.iter().flat_map(|node| node.modules.iter().map(move |m| (node, m)));
         all.filter(|(_, module)| module.name == name && has_reached(module, states)).collect()
     }

@@ -5,6 +5,7 @@ use crate::{
     checks::{RefusedRepairs, checker::RunningClasses, restart_limit::RetryStage},
     effect::Effect,
     machine::Out,
+    members::{MemberSet, MemberSlot},
     module::{
         runner::ModuleKind,
         sequence::Goal,
@@ -12,6 +13,7 @@ use crate::{
     },
     status::State,
     time::Instant,
+    wire::message::ProbeAbility,
 };
 
 impl CheckedModule for FarmModule {
@@ -42,8 +44,8 @@ impl CheckedModule for FarmModule {
             // A farm has no failover, and no secondary.
             ChecksRequest::Failover(_)
             | ChecksRequest::Probation(_)
-            | ChecksRequest::Probes(_)
             | ChecksRequest::Depends(_) => {}
+            ChecksRequest::Probes(ability) => self.probes = ability,
             ChecksRequest::Holds(holds) => self.runner.holds = holds,
         }
         self.settle(now, out);
@@ -51,6 +53,23 @@ impl CheckedModule for FarmModule {
 }
 
 impl FarmModule {
+    /// Leaves out each member whose application could die unnoticed, if all of its groups have a
+    /// member whose checkers work.
+    pub(super) fn without_unprobed(&self, own: MemberSlot, sharing: MemberSet) -> MemberSet {
+        let those_with = |wanted: ProbeAbility| {
+            let others = self.roster.counted().map(|(slot, summary)| (slot, summary.probes));
+            let found = others.chain([(own, self.probes)]).filter(|(_, it)| *it == wanted);
+            sharing.intersection(found.map(|(slot, _)| slot).collect())
+        };
+        let is_replaceable = |slot: &MemberSlot| {
+            let intact = those_with(ProbeAbility::Intact);
+            let mut groups = self.settings.groups.iter().map(|(_, plan)| plan.hosts());
+            !intact.is_empty()
+                && groups.all(|it| !it.contains(*slot) || !it.intersection(intact).is_empty())
+        };
+        sharing.minus(those_with(ProbeAbility::Lost).iter().filter(is_replaceable).collect())
+    }
+
     /// Returns which classes of checkers should run. A checker's class says in which phase of the
     /// module the checker runs. Each class begins to run when its start script has finished.
     fn classes(&self) -> RunningClasses {

@@ -37,6 +37,8 @@ pub struct FarmSettings {
     pub leader_timeout: Duration,
     /// Whether traffic is also accepted while the start and stop scripts run (`scriptcontrol`).
     pub script_control: bool,
+    /// Whether `maxloop_retry` is set.
+    pub retries: bool,
     /// The network interfaces that have virtual IP addresses.
     pub interfaces: Vec<FilterInterface>,
     /// The rules of all load-balancing groups. The first matching rule applies.
@@ -85,6 +87,7 @@ impl FarmSettings {
             follower_timeout: farm.map_or(pulse, |farm| farm.follower_timeout()),
             leader_timeout: farm.map_or(pulse, |farm| farm.leader_timeout()),
             script_control: farm.is_some_and(|farm| farm.script_control),
+            retries: config.service.maxloop_retry.is_some(),
             interfaces: interfaces(setup),
             rules: rules(groups),
             groups: groups.iter().map(|group| (group.name.clone(), plan(group, &nodes))).collect(),

@@ -94,6 +94,7 @@ fn farms() -> Message {
         sharing: MemberSet(0b110),
         claims: vec![MemberSet(0b111), MemberSet(0b110)],
         clients: Default::default(),
+        probes: Default::default(),
         held: vec![[0, 255].into_iter().collect()],
     };
     Message::Farms(FarmHeartbeat {
@@ -183,7 +184,7 @@ fn the_bytes_of_membership_changes_never_change() {
 fn versions_2_and_3_only_append_fields_to_the_summaries_of_heartbeats() {
     assert_eq!(VERSION_NEWEST, 3);
     for (version, tail, farm_tail) in
-        [(2, "010706", ""), (3, "010706010100010201fc04030201020109", "00")]
+        [(2, "010706", ""), (3, "010706010100010201fc04030201020109", "0000")]
     {
         let found =
             Vec::from_iter(samples().iter().map(|it| hex(&encode(version, it).expect("small"))));
