@@ -3,6 +3,7 @@
 use std::{
     fs,
     io::{BufRead, BufReader},
+    os::unix::fs::symlink,
     path::PathBuf,
     process::Command,
 };
@@ -57,20 +58,29 @@ fn a_drill_moves_and_checks_a_dependent_together_with_its_dependency() {
 
 /// Returns a mirror whose application runs on node1, and dies after `life` seconds on node2.
 fn short_lived_on_node2(life: &str, default_primary: &str) -> OperatedCluster {
+    let checker =
+        r#"<errd><proc name="sleep" argregex="0123" class="prim" action="restart"/></errd>"#;
+    checked_mirror(checker, life, default_primary)
+}
+
+/// The module has a program `probe`, which can run only while the link `shell` exists.
+fn checked_mirror(checker: &str, life: &str, default_primary: &str) -> OperatedCluster {
     need::root();
     let mut site = OperatedCluster::build(|place| {
         let own = place.join("data");
         let start = "#!/bin/sh\nsleep \"$(cat \"$SAFEVAR/life\")\" 0.0123 >/dev/null 2>&1 &\n";
         let stop = "#!/bin/sh\nwhile [ -e \"$SAFEVAR/stopping\" ]; do sleep 0.1; done\n";
-        let mut module = mirror(&own.join("files"), &[("start_prim", start), ("poststop", stop)]);
-        let checker = r#"<errd><proc name="sleep" argregex="0123" class="prim" action="restart"/>"#;
+        symlink("/bin/sh", place.join("shell")).expect("links");
+        let probe = format!("#!{}\n", place.join("shell").display());
+        let scripts = [("start_prim", start), ("poststop", stop), ("probe", &probe)];
+        let mut module = mirror(&own.join("files"), &scripts);
         module.name = "db".into();
         let service = format!(r#"<service defaultprim="{default_primary}""#);
         module.userconfig = module.userconfig.replace("<service", &service);
         // A daemon that restarts on a busy machine must not cause a failover.
         module.userconfig = module.userconfig.replace("3000ms", "10000ms");
         module.userconfig =
-            module.userconfig.replace("</service>", &format!("{checker}</errd></service>"));
+            module.userconfig.replace("</service>", &format!("{checker}</service>"));
         two_nodes(&own, vec![module])
     });
     for (node, seconds) in [(0, "600"), (1, life)] {
@@ -188,4 +198,16 @@ fn an_evacuation_succeeds_although_the_daemon_of_the_other_node_restarts() {
     site.start(1);
     await_line("node1 is empty");
     assert!(evacuation.wait().expect("it ends").success());
+}
+
+#[test]
+fn a_secondary_is_not_evacuated_while_the_state_of_the_application_is_unknown() {
+    let checker = r#"<custom ident="app" when="prim" exec="probe" action="restart" interval="1"/>"#;
+    let site = checked_mirror(&format!("<check>{checker}</check>"), "600", "alone");
+    fs::remove_file(site.path("shell")).expect("it exists");
+    site.says(1, "state -v", &["The state of the application is unknown", "cannot run its probe"]);
+    let output = site.refused(1, "evacuate");
+    assert!(output.contains("db is not known to work on node1"), "{output}");
+    symlink("/bin/sh", site.path("shell")).expect("links");
+    site.says(1, "state -v", &["is protected"]);
 }

@@ -90,6 +90,13 @@ pub(crate) fn of(
     }
     let misses_a_peer = |node| status(node).is_none_or(|it| it.peers.iter().any(|it| !it.alive));
     let mut headline = headline(l, verdict, module.members.iter().any(misses_a_peer));
+    let is_unprobed = |node| status(node).is_some_and(|it| !it.checks.unprobed.is_empty());
+    if verdict.protection == Protection::Unprotected
+        && !matches!(verdict.cause, VerdictCause::Diverged | VerdictCause::CheckFails { .. })
+        && verdict.serving.iter().map(is_unprobed).min() == Some(true)
+    {
+        headline = words::is_unknown(l);
+    }
     if let files @ 1.. = module.quarantined_files() {
         let mut nodes: Vec<_> = module.quarantines().map(|(node, _)| node).collect();
         nodes.dedup();
