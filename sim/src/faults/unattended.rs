@@ -31,6 +31,8 @@ use crate::{
 const FIRST_PAUSE: Duration = Duration::from_secs(5);
 /// One in this many plans is a membership change.
 const CHANGE_RARITY: u64 = 8;
+/// A plan whose seed is a multiple of this ends with a checker that cannot probe.
+const UNPROBED_RARITY: u64 = 12;
 const PROCESS: &str = "app";
 const ROUTER: &str = "router";
 
@@ -50,6 +52,9 @@ enum SiteTrouble {
     Handicap,
     /// The clients' network fails for one node or for both, although the links stay up.
     ClientsAway,
+    /// The checker cannot probe an application that works. No crash may follow, because a lone
+    /// node could not notice it.
+    Unprobed,
     /// The secondary returns with other settings than the primary's. This trouble comes last,
     /// because only the end of the faults makes the settings equal again.
     OtherSettings,
@@ -89,6 +94,13 @@ pub(super) fn plan(seed: u64) -> RunPlan {
     let gap_us = draw.pick(&[2, 5, 20]) * 1_000_000;
     super::add_faults(&kinds, at - FIRST_FAULT_US, gap_us, &setup, &mut draw, &mut steps);
     let mut over = super::last_at(&steps).max(at);
+    if seed.is_multiple_of(UNPROBED_RARITY) {
+        let next =
+            draw.pick(&[StartsFail, Blackout, BusySwitchover, IdleLoss, Handicap, ClientsAway]);
+        for trouble in [SiteTrouble::Unprobed, next, SiteTrouble::Unprobed] {
+            over = add(trouble, over, &mut draw, &mut steps);
+        }
+    }
     if draw.one_in(8) {
         over = add(SiteTrouble::OtherSettings, over, &mut draw, &mut steps);
     }
@@ -196,6 +208,7 @@ fn add(
         SiteTrouble::BusySwitchover => busy_switchover(draw, after),
         SiteTrouble::IdleLoss => idle_loss(draw, after),
         SiteTrouble::OtherSettings => other_settings(draw, after),
+        SiteTrouble::Unprobed => unprobed(draw, after),
         SiteTrouble::Handicap => handicap(draw, after),
         SiteTrouble::ClientsAway => {
             let first = draw.pick(&HostId::DATA);
@@ -270,4 +283,17 @@ fn handicap(draw: &mut DrawSequence, mut after: impl FnMut(Duration, PlanAction)
         after(Duration::ZERO, PlanAction::Cut { from: who, to, both: true, net });
     }
     after(span, PlanAction::HealAll);
+}
+
+fn unprobed(draw: &mut DrawSequence, mut after: impl FnMut(Duration, PlanAction)) {
+    let check =
+        |to| PlanAction::Check { who: Selector::Nodes, what: format!("proc.{PROCESS}"), to };
+    if draw.one_in(2) {
+        let (who, command) = (Selector::Primary, ModuleCommand::Swap);
+        after(Duration::ZERO, PlanAction::Command { who, command });
+    }
+    after(draw.millis(100, 8_000), check(CheckStep::Works));
+    after(Duration::ZERO, check(CheckStep::Silent));
+    let longest = draw.pick(&[30_000, 30_000, 180_000]);
+    after(draw.millis(0, longest), PlanAction::Load(true));
 }
