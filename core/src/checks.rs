@@ -196,8 +196,8 @@ pub struct Checks {
     works_since: Option<Instant>,
     /// Whether they have done so for as long as a drill demands, and were then asked once more.
     has_had_last_look: bool,
-    /// Since when a checker of the running application has been unable to probe.
-    unprobed_since: Option<Instant>,
+    /// Until then, a checker that has become unable to probe may only have a glitch.
+    glitch_until: Option<Instant>,
     start: StartProgress,
 }
 
@@ -250,7 +250,7 @@ impl Checks {
             disk_stalls: false,
             works_since: None,
             has_had_last_look: false,
-            unprobed_since: None,
+            glitch_until: None,
             start: StartProgress::Pending,
         };
         checks.show_switches(now);

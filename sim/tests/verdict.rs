@@ -632,9 +632,11 @@ fn a_start_proves_nothing_while_its_checker_cannot_run_a_probe() {
 #[test]
 fn a_checker_that_cannot_probe_is_named_and_remembered_until_it_has_seen_the_application() {
     use Protection::{Protected, Unprotected};
-    for (lasts, then, expected) in
-        [("1s", "silent", Unprotected), ("15s", "silent", Unprotected), ("15s", "works", Protected)]
-    {
+    for (lasts, then, stays, expected) in [
+        ("1s", "silent", "1s", Unprotected),
+        ("15s", "silent", "1s", Unprotected),
+        ("15s", "works", "13s", Protected),
+    ] {
         let mut pair = watched_pair("tcp");
         pair.play(&format!(
             "order = 'a', do = 'swap'
@@ -645,7 +647,7 @@ fn a_checker_that_cannot_probe_is_named_and_remembered_until_it_has_seen_the_app
         assert_verdict!(verdict(&pair, &[A, B]), Unprotected, Cause::Trouble { .. });
         pair.play(&format!(
             "check = 'b', of = 'tcp.app', do = '{then}'
-             after = '10s', order = 'b', do = 'swap'
+             after = '{stays}', order = 'b', do = 'swap'
              expect = 'a PRIM Ready', within = '5s'"
         ));
         pair.run_ms(3_000);

@@ -167,6 +167,11 @@ impl Checker {
             && self.running.as_ref().is_some_and(|it| !it.seen_up)
     }
 
+    /// Returns whether the checker has found nothing yet, because of its `start_after`.
+    pub(super) fn is_delayed(&self) -> bool {
+        self.runs() && self.state == ResourceState::Init && !self.settings.delay.is_zero()
+    }
+
     /// Returns whether a probe with a time limit is running.
     pub(super) fn awaits_finding(&self) -> bool {
         self.settings.limit.is_some()

@@ -41,13 +41,19 @@ impl Checks {
         self.record.probation.is_some()
     }
 
-    pub fn probe_ability(&self, now: Instant) -> ProbeAbility {
+    pub fn probe_ability(&self) -> ProbeAbility {
+        // A farm's node can prove itself without clients, so it waits until its probation ends.
+        let is_in_doubt = self.is_unprobed() || !self.settings.is_mirror && self.is_on_probation();
         let is_new = self.classes.prim && self.start != StartProgress::Proved;
-        match self.unprobed_since {
-            None => ProbeAbility::Intact,
-            Some(since) if is_new || now >= since + UNPROBED_LIMIT => ProbeAbility::Lost,
-            Some(_) => ProbeAbility::Interrupted,
+        match is_in_doubt {
+            false => ProbeAbility::Intact,
+            true if is_new || self.glitch_until.is_none() => ProbeAbility::Lost,
+            true => ProbeAbility::Interrupted,
         }
+    }
+
+    const fn runs_application(&self) -> bool {
+        self.classes.prim || self.classes.both && !self.settings.is_mirror
     }
 
     /// Demands that the application works for `span` from now on. The caller saves the record.
@@ -57,12 +63,15 @@ impl Checks {
     }
 
     fn probation_ends(&self) -> Option<Instant> {
-        (!self.is_confirming()).then_some(self.works_since? + self.record.probation?)
+        let awaits_checker =
+            self.is_confirming() || self.application_checkers().any(Checker::is_delayed);
+        (!awaits_checker).then_some(self.works_since? + self.record.probation?)
     }
 
     /// Returns when the checkers look once more, because their last findings may be old by then.
     fn last_look_at(&self) -> Option<Instant> {
-        Some(self.works_since.filter(|_| !self.has_had_last_look)? + self.settings.proof_time()?)
+        let since = self.works_since.filter(|_| self.classes.prim && !self.has_had_last_look)?;
+        Some(since + self.settings.proof_time()?)
     }
 
     fn is_confirming(&self) -> bool {
@@ -76,7 +85,8 @@ impl Checks {
     }
 
     pub(super) fn start_deadline(&self) -> Option<Instant> {
-        earliest(self.probation_ends(), earliest(self.last_look_at(), self.last_look_ends()))
+        let last_look = earliest(self.last_look_at(), self.last_look_ends());
+        earliest(earliest(self.probation_ends(), self.glitch_until), last_look)
     }
 
     /// Returns whether the running application has yet to work for as long as a drill demands.
@@ -84,7 +94,7 @@ impl Checks {
         let is_watched = self.application_checkers().any(|it| it.can_probe() || self.disk_stalls);
         self.classes.prim
             && is_watched
-            && self.unprobed_since.is_none()
+            && !self.is_unprobed()
             && (!self.has_had_last_look || self.is_confirming())
     }
 
@@ -98,8 +108,15 @@ impl Checks {
     }
 
     pub(super) fn unprobed(&self) -> impl Iterator<Item = &Checker> {
-        let serves = self.classes.prim || self.classes.both && !self.classes.second;
-        self.application_checkers().filter(move |it| serves && it.runs() && !it.can_probe())
+        // The status of a farm shows no probation, so switching a checker off must not hide it.
+        let is_stuck = !self.settings.is_mirror && self.is_on_probation() && self.is_unwatched();
+        let unable =
+            self.application_checkers().filter(|it| self.runs_application() && !it.can_probe());
+        unable.filter(move |it| it.runs() || is_stuck)
+    }
+
+    fn is_unprobed(&self) -> bool {
+        self.unprobed().next().is_some()
     }
 
     /// Returns the checkers whose first probe is still running.
@@ -116,12 +133,12 @@ impl Checks {
     }
 
     fn application_works(&self) -> bool {
-        self.classes.prim
+        self.runs_application()
             && !(self.disk_stalls || self.is_calling())
             && self.failover.pending_action().is_none()
             && self.handlers.is_empty()
             && !self.is_unwatched()
-            && self.unprobed_since.is_none()
+            && !self.is_unprobed()
             && !self.checkers.iter().any(Checker::is_late)
             && self.undecided().next().is_none()
     }
@@ -139,11 +156,14 @@ impl Checks {
 
     /// This function is called after every input and every timeout.
     pub(super) fn watch_start(&mut self, now: Instant, out: &mut Out<ChecksOutput>) {
-        let since = self.unprobed().next().map(|_| self.unprobed_since.unwrap_or(now));
-        self.unprobed_since = since;
+        self.glitch_until.take_if(|until| now >= *until);
+        if self.is_unprobed() && self.record.probation < Some(FIRST_MOMENTS) {
+            self.glitch_until = Some(now + UNPROBED_LIMIT);
+            self.begin_probation(FIRST_MOMENTS);
+            self.persist(now, None, out);
+        }
         // A power cut may come before the repair. A slow start or a glitch clears itself at once.
-        let is_missing = self.application_checkers().any(|it| it.is_long_late(now))
-            || self.unprobed_since.is_some();
+        let is_missing = self.application_checkers().any(|it| it.is_long_late(now));
         if self.classes.prim && (is_missing || self.has_died_early()) && !self.is_on_probation() {
             self.begin_probation(Duration::ZERO);
             self.persist(now, None, out);

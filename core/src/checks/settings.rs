@@ -53,6 +53,7 @@ pub struct ChecksSettings {
     /// Whether the `boot` switch decides if the module starts with the daemon. If `false`, the
     /// configuration decides.
     pub boot_by_switch: bool,
+    pub is_mirror: bool,
 }
 
 /// The attributes of `<service>` that concern the checks.
@@ -83,7 +84,8 @@ impl ChecksSettings {
             // In a farm, every node holds the virtual IP addresses.
             exclusive: service.mode != ServiceMode::Farm,
         };
-        Self::of(name, &config.checks, repair_settings)
+        let is_mirror = service.mode == ServiceMode::Mirror;
+        Self { is_mirror, ..Self::of(name, &config.checks, repair_settings) }
     }
 
     pub(super) fn of(name: &str, checks: &ChecksConfig, repair_settings: RepairSettings) -> Self {
@@ -107,6 +109,7 @@ impl ChecksSettings {
             reboot: repair_settings.reboot,
             on_start_failure: repair_settings.on_start_failure,
             boot_by_switch: repair_settings.boot_by_switch,
+            is_mirror: true,
         }
     }
 

@@ -403,7 +403,7 @@ impl ModuleChecks {
             self.is_on_probation ^= true;
             kind.on_checks_request(now, ChecksRequest::Probation(self.is_on_probation), out);
         }
-        let probes = self.checks.probe_ability(now);
+        let probes = self.checks.probe_ability();
         if std::mem::replace(&mut self.probes, probes) != probes {
             kind.on_checks_request(now, ChecksRequest::Probes(probes), out);
         }

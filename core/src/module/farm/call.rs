@@ -54,20 +54,24 @@ impl CheckedModule for FarmModule {
 
 impl FarmModule {
     /// Leaves out each member whose application could die unnoticed, if all of its groups have a
-    /// member whose checkers work.
+    /// member whose checkers work. A glitch of those checkers does not bring it back.
     pub(super) fn without_unprobed(&self, own: MemberSlot, sharing: MemberSet) -> MemberSet {
         let those_with = |wanted: ProbeAbility| {
             let others = self.roster.counted().map(|(slot, summary)| (slot, summary.probes));
             let found = others.chain([(own, self.probes)]).filter(|(_, it)| *it == wanted);
             sharing.intersection(found.map(|(slot, _)| slot).collect())
         };
+        let lost = those_with(ProbeAbility::Lost);
         let is_replaceable = |slot: &MemberSlot| {
-            let intact = those_with(ProbeAbility::Intact);
+            let better = match self.view.sharing.contains(*slot) {
+                true => those_with(ProbeAbility::Intact),
+                false => sharing.minus(lost),
+            };
             let mut groups = self.settings.groups.iter().map(|(_, plan)| plan.hosts());
-            !intact.is_empty()
-                && groups.all(|it| !it.contains(*slot) || !it.intersection(intact).is_empty())
+            !better.is_empty()
+                && groups.all(|it| !it.contains(*slot) || !it.intersection(better).is_empty())
         };
-        sharing.minus(those_with(ProbeAbility::Lost).iter().filter(is_replaceable).collect())
+        sharing.minus(lost.iter().filter(is_replaceable).collect())
     }
 
     /// Returns which classes of checkers should run. A checker's class says in which phase of the
