@@ -7,6 +7,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use havre_core::{
+    config::module::CheckerClass,
     effect::{Command, ModuleCommand, NodeInput, ScriptName},
     event::EventKind,
     ids::NodeId,
@@ -22,7 +23,7 @@ use havre_sim::{
 
 use crate::{
     cluster::{A, B, TestCluster, mirror},
-    verdict::{judged, verdict},
+    verdict::{judged, verdict, watched_setup},
 };
 
 const C: HostId = HostId::node(2);
@@ -463,4 +464,20 @@ fn a_farm_is_protected_while_two_members_share_and_no_member_serves_in_isolation
     w.play("order = 'a', do = 'drain'\nafter = '5s', expect = 'a share 0'");
     assert!(matches!(verdict(&w, &[A, C]).cause, VerdictCause::Drained { .. }));
     assert_eq!(verdict(&alone(), &[A]).protection, Protection::Unprotected);
+}
+
+#[test]
+fn a_node_that_was_unable_to_probe_is_named_unless_a_check_fails_elsewhere() {
+    let mut checks = watched_setup("tcp").checks;
+    checks.checkers[0].when = CheckerClass::Both;
+    let mut w = up(ClusterSetup { checks, ..farm(2) });
+    w.play(
+        "check = 'a', of = 'tcp.app', do = 'silent'\nafter = '11s', ask = 'a', do = 'checker off'",
+    );
+    w.run_ms(5_000);
+    assert!(matches!(verdict(&w, &[A, B]).cause, VerdictCause::Trouble { .. }));
+    w.play("check = 'b', of = 'tcp.app', do = 'fails'");
+    let fails =
+        |it: &TestCluster| matches!(verdict(it, &[A, B]).cause, VerdictCause::CheckFails { .. });
+    assert!(w.until(Duration::from_secs(11), fails));
 }

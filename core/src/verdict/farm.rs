@@ -34,7 +34,8 @@ pub(super) fn judge(members: &[Member<'_>]) -> Verdict {
     if nodes.len() >= 2 {
         return Verdict::new(Protection::Protected, VerdictCause::FarmShares { nodes }, &serving);
     }
-    let cause = weaknesses.into_iter().rev().max_by_key(VerdictCause::rank);
+    let rank = |it: &VerdictCause| (it.rank(), matches!(it, VerdictCause::CheckFails { .. }));
+    let cause = weaknesses.into_iter().rev().max_by_key(rank);
     Verdict::new(Protection::Unprotected, cause.unwrap_or(VerdictCause::SingleServer), &serving)
 }
 
@@ -73,8 +74,8 @@ fn weakness(member: &Member<'_>, judges: &[&Member<'_>]) -> Option<VerdictCause>
         Some(MemberStanding::Silent) => Some(VerdictCause::Silent { node }),
         Some(MemberStanding::OtherConfiguration) => Some(VerdictCause::NotConfigured { node }),
         Some(MemberStanding::Draining) => Some(VerdictCause::Drained { node }),
-        Some(_) if member.status().is_some_and(|it| !it.checks.unprobed.is_empty()) => {
-            member.defect()
+        Some(MemberStanding::NotCounted) => {
+            member.defect().or(Some(VerdictCause::Changing { node }))
         }
         Some(_) => Some(VerdictCause::Changing { node }),
     }
