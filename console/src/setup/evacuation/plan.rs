@@ -56,6 +56,8 @@ pub(super) enum Obstacle {
         "no other node would take its clients: start the module on another node, or stop the module"
     )]
     LastMember,
+    #[error("it is not known to work on {0}: repair the checker there first")]
+    Unprobed(String),
     #[error("the module is starting, stopping or changing its role: try again when it has settled")]
     InTransition,
     #[error("failover is off on {0}: switch over with `havre swap` first")]
@@ -165,10 +167,11 @@ impl EvacuationSurvey {
     }
 
     fn leave_farm(&self, module: &ModuleStatus) -> Result<Departure, Obstacle> {
-        let members = self.elsewhere(&module.name, &[State::Up]);
-        let mut farms = members.iter().filter_map(|(_, there)| there.farm.as_ref());
-        if !farms.any(|farm| farm.drain == DrainState::No) {
-            return Err(Obstacle::LastMember);
+        let mut members = self.elsewhere(&module.name, &[State::Up]);
+        members.retain(|(_, it)| it.farm.as_ref().is_some_and(|farm| farm.drain == DrainState::No));
+        let (other, _) = members.first().ok_or(Obstacle::LastMember)?;
+        if !members.iter().any(|(_, there)| there.checks.unprobed.is_empty()) {
+            return Err(Obstacle::Unprobed(other.name.clone()));
         }
         // A farm behind an external load balancer has no packet filter. Nothing could turn new
         // clients away, so the module cannot be drained.
@@ -246,12 +249,15 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_is_being_drained_takes_no_clients_over() {
+    fn a_member_that_is_being_drained_or_cannot_be_probed_takes_no_clients_over() {
         let mut survey = pair(State::Up, State::Up);
-        for (drain, expected) in [
-            (DrainState::No, Ok(Some(Departure::Stop))),
-            (DrainState::Under, Err(Obstacle::LastMember)),
+        for (drain, unprobed, expected) in [
+            (DrainState::No, None, Ok(Some(Departure::Stop))),
+            (DrainState::Under, None, Err(Obstacle::LastMember)),
+            (DrainState::No, Some("custom.web"), Err(Obstacle::Unprobed("node2".to_owned()))),
         ] {
+            survey.others[0].modules[0].checks.unprobed =
+                Vec::from_iter(unprobed.map(str::to_owned));
             let (members, groups) = (Vec::new(), Vec::new());
             let farm =
                 FarmStatus { leader: None, members, groups, open: true, drain, connections: 0 };

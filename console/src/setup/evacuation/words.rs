@@ -90,6 +90,11 @@ crate::words::words! {
          anderen Server oder stoppen Sie sie."
         "Ningún otro servidor asumiría los clientes. Inicie la aplicación en otro servidor o \
          deténgala.";
+    unprobed(node)
+        "The application cannot be checked on {node}. Repair that check first."
+        "L’application ne peut pas être contrôlée sur {node}. Réparez d’abord ce contrôle."
+        "Die Anwendung lässt sich auf {node} nicht prüfen. Reparieren Sie zuerst diese Prüfung."
+        "La aplicación no se puede comprobar en {node}. Repare primero esa comprobación.";
     in_transition()
         "The application is starting, stopping or changing its role. Wait until that has ended."
         "L’application démarre, s’arrête ou change de rôle. Attendez la fin de l’opération."
