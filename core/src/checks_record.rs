@@ -126,7 +126,8 @@ pub struct ChecksStatus {
     /// The resources of a started application that are missing, but still have time to appear.
     #[serde(default)]
     pub late: Vec<String>,
-    /// Whether the running application has yet to work for as long as a drill demands.
+    /// Whether the running application has yet to work for as long as a drill demands. In a farm,
+    /// whether it has yet to be seen working after a failure.
     #[serde(default)]
     pub is_unproven: bool,
     /// Whether the application has started, and a checker's first probe of it is still running.

@@ -306,7 +306,7 @@ fn farm_input() -> impl Strategy<Value = NodeInput> {
         ready: b[2],
         clients: Default::default(),
         listening: b[1],
-        probes: Default::default(),
+        health: Default::default(),
         draining: b[3],
         hears: if b[4] { MemberSet(7) } else { hears },
         leader: leader.map(MemberSlot),

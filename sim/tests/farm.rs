@@ -476,6 +476,7 @@ fn a_node_that_was_unable_to_probe_is_named_unless_a_check_fails_elsewhere() {
     );
     w.run_ms(5_000);
     assert!(matches!(verdict(&w, &[A, B]).cause, VerdictCause::Trouble { .. }));
+    w.play("order = 'b', do = 'drain'\nhold = 'shares even', for = '1s'");
     w.play("check = 'b', of = 'tcp.app', do = 'fails'");
     let fails =
         |it: &TestCluster| matches!(verdict(it, &[A, B]).cause, VerdictCause::CheckFails { .. });

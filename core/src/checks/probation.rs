@@ -11,7 +11,7 @@ use crate::{
     resource::ResourceState,
     rules::RuleAction,
     time::Instant,
-    wire::message::ProbeAbility,
+    wire::message::ApplicationHealth,
 };
 
 /// If the application dies within this time, its start counts as failed.
@@ -41,15 +41,19 @@ impl Checks {
         self.record.probation.is_some()
     }
 
-    pub fn probe_ability(&self) -> ProbeAbility {
-        // A farm's node can prove itself without clients, so it waits until its probation ends.
-        let is_in_doubt = self.is_unprobed() || !self.settings.is_mirror && self.is_on_probation();
+    pub fn application_health(&self) -> ApplicationHealth {
         let is_new = self.classes.prim && self.start != StartProgress::Proved;
-        match is_in_doubt {
-            false => ProbeAbility::Intact,
-            true if is_new || self.glitch_until.is_none() => ProbeAbility::Lost,
-            true => ProbeAbility::Interrupted,
+        match self.is_unprobed() {
+            false if !self.is_member_on_probation() => ApplicationHealth::Good,
+            false if self.works_since.is_none() => ApplicationHealth::Failing,
+            _ if is_new || self.glitch_until.is_none() => ApplicationHealth::Unknown,
+            _ => ApplicationHealth::BrieflyUnknown,
         }
+    }
+
+    /// Unlike a mirror's node, a farm's member can prove itself without clients.
+    const fn is_member_on_probation(&self) -> bool {
+        !self.settings.is_mirror && self.is_on_probation()
     }
 
     const fn runs_application(&self) -> bool {
@@ -91,6 +95,9 @@ impl Checks {
 
     /// Returns whether the running application has yet to work for as long as a drill demands.
     pub(super) fn is_unproven(&self) -> bool {
+        if self.is_member_on_probation() {
+            return self.runs_application();
+        }
         let is_watched = self.application_checkers().any(|it| it.can_probe() || self.disk_stalls);
         self.classes.prim
             && is_watched
@@ -108,8 +115,8 @@ impl Checks {
     }
 
     pub(super) fn unprobed(&self) -> impl Iterator<Item = &Checker> {
-        // The status of a farm shows no probation, so switching a checker off must not hide it.
-        let is_stuck = !self.settings.is_mirror && self.is_on_probation() && self.is_unwatched();
+        // Switching the checkers off must not hide why a member gets no clients.
+        let is_stuck = self.is_member_on_probation() && self.is_unwatched();
         let unable =
             self.application_checkers().filter(|it| self.runs_application() && !it.can_probe());
         unable.filter(move |it| it.runs() || is_stuck)
@@ -158,13 +165,16 @@ impl Checks {
     pub(super) fn watch_start(&mut self, now: Instant, out: &mut Out<ChecksOutput>) {
         self.glitch_until.take_if(|until| now >= *until);
         if self.is_unprobed() && self.record.probation < Some(FIRST_MOMENTS) {
-            self.glitch_until = Some(now + UNPROBED_LIMIT);
+            self.glitch_until = (!self.is_on_probation()).then(|| now + UNPROBED_LIMIT);
             self.begin_probation(FIRST_MOMENTS);
             self.persist(now, None, out);
         }
         // A power cut may come before the repair. A slow start or a glitch clears itself at once.
         let is_missing = self.application_checkers().any(|it| it.is_long_late(now));
-        if self.classes.prim && (is_missing || self.has_died_early()) && !self.is_on_probation() {
+        if self.runs_application()
+            && (is_missing || self.has_died_early())
+            && !self.is_on_probation()
+        {
             self.begin_probation(Duration::ZERO);
             self.persist(now, None, out);
         }

@@ -47,7 +47,7 @@ use crate::{
     mutant::{self, Mutant},
     status::{ClientSilence, DrainState, Phase, State, StateReason, WaitReason},
     time::Instant,
-    wire::message::{ClientReach, FarmSummary, ProbeAbility},
+    wire::message::{ApplicationHealth, ClientReach, FarmSummary},
 };
 
 pub use self::settings::FarmSettings;
@@ -76,7 +76,7 @@ pub struct FarmModule {
     shares: FilterState,
     view: FarmView,
     clients: ReachComparison,
-    probes: ProbeAbility,
+    health: ApplicationHealth,
     /// Whether the application is running and may receive clients.
     open: bool,
     drain: DrainState,
@@ -123,7 +123,7 @@ impl FarmModule {
             shares: FilterState::new(&settings, beginning.last_number),
             view: FarmView::default(),
             clients: ReachComparison::default(),
-            probes: ProbeAbility::Intact,
+            health: ApplicationHealth::Good,
             open: false,
             drain: DrainState::No,
             drain_stops: false,
@@ -274,7 +274,7 @@ impl FarmModule {
         };
         let mut view = election::elect(own, &self.roster.candidates());
         if view.leader == Some(slot) && self.settings.retries {
-            view.sharing = self.without_unprobed(slot, view.sharing);
+            view.sharing = self.healthiest(view.sharing);
         }
         let known = self.view.sharing;
         if mutant::active(Mutant::FarmForgetsReturned) && known.len() > 1 {

@@ -78,7 +78,7 @@ use crate::{
     status::{Phase, QuarantinedFiles, ResyncProgress, State, StateReason, WaitReason},
     storage::StorageMonitor,
     time::Instant,
-    wire::message::{Claim, ClaimDecision, MirrorSummary, ProbeAbility},
+    wire::message::{ApplicationHealth, Claim, ClaimDecision, MirrorSummary},
 };
 
 use self::{
@@ -283,7 +283,7 @@ pub struct Mirror {
     after_failure: FailureSequel,
     /// Whether the checkers have found a start to be in vain, and no later start has lasted.
     is_on_probation: bool,
-    probes: ProbeAbility,
+    application_health: ApplicationHealth,
     second_chance: placement::SecondChance,
     /// See [`StartOutlook::Futile`](crate::wire::message::StartOutlook::Futile).
     restarts_in_vain: bool,
@@ -365,7 +365,7 @@ impl Mirror {
             takeover_failure: beginning.saved.record.takeover_failure.clone(),
             after_failure: FailureSequel::Nothing,
             is_on_probation: beginning.saved.checks.probation.is_some(),
-            probes: ProbeAbility::Intact,
+            application_health: ApplicationHealth::Good,
             second_chance: placement::SecondChance::FIRST,
             restarts_in_vain: false,
             edition: EditionWatch::default(),

@@ -18,7 +18,7 @@ use crate::{
     rules::RuleAction,
     status::{ModuleStatus, Refusal, RefusalCode, WaitReason},
     time::Instant,
-    wire::message::ProbeAbility,
+    wire::message::ApplicationHealth,
 };
 
 /// The maximum number of exchanges between a module and its checks for one input. Exceeding it
@@ -67,8 +67,8 @@ pub enum ChecksRequest {
     Holds(bool),
     /// Set whether the last start on this node has failed to last.
     Probation(bool),
-    /// Set whether the checkers can probe the application.
-    Probes(ProbeAbility),
+    /// Set what the checkers know about the application.
+    Health(ApplicationHealth),
 }
 
 /// A module whose application is checked.
@@ -102,8 +102,8 @@ pub struct ModuleChecks {
     starts: u64,
     /// The last [`ChecksRequest::Probation`].
     is_on_probation: bool,
-    /// The last [`ChecksRequest::Probes`].
-    probes: ProbeAbility,
+    /// The last [`ChecksRequest::Health`].
+    health: ApplicationHealth,
 }
 
 impl ModuleChecks {
@@ -122,7 +122,7 @@ impl ModuleChecks {
         let links = links.map(|link| ResourceName::new("heartbeat", link)).collect();
         Self {
             is_on_probation: checks.is_on_probation(),
-            probes: ProbeAbility::Intact,
+            health: ApplicationHealth::Good,
             checks,
             links,
             reported: ModuleFacts::default(),
@@ -403,9 +403,9 @@ impl ModuleChecks {
             self.is_on_probation ^= true;
             kind.on_checks_request(now, ChecksRequest::Probation(self.is_on_probation), out);
         }
-        let probes = self.checks.probe_ability();
-        if std::mem::replace(&mut self.probes, probes) != probes {
-            kind.on_checks_request(now, ChecksRequest::Probes(probes), out);
+        let health = self.checks.application_health();
+        if std::mem::replace(&mut self.health, health) != health {
+            kind.on_checks_request(now, ChecksRequest::Health(health), out);
         }
         for action in actions.drain() {
             match action {

@@ -188,9 +188,11 @@ impl<'a> Member<'a> {
             return Some(VerdictCause::CheckFails { node, resources: rule.resources.clone() });
         }
         if let Some(resource) = status.checks.unprobed.first() {
-            let problem = format!(
-                "the checker {resource} cannot run its probe, so the application may be down"
-            );
+            let switches = &status.checks.switches;
+            let is_on =
+                if resource.starts_with("proc.") { switches.errd } else { switches.checker };
+            let state = if is_on { "cannot run its probe" } else { "is off" };
+            let problem = format!("the checker {resource} {state}, so the application may be down");
             return Some(VerdictCause::Trouble { node, problem });
         }
         let script = ScriptName::StartPrim.file_name().to_owned();

@@ -34,7 +34,7 @@ pub(super) fn judge(members: &[Member<'_>]) -> Verdict {
     if nodes.len() >= 2 {
         return Verdict::new(Protection::Protected, VerdictCause::FarmShares { nodes }, &serving);
     }
-    let rank = |it: &VerdictCause| (it.rank(), matches!(it, VerdictCause::CheckFails { .. }));
+    let rank = |it: &VerdictCause| (matches!(it, VerdictCause::CheckFails { .. }), it.rank());
     let cause = weaknesses.into_iter().rev().max_by_key(rank);
     Verdict::new(Protection::Unprotected, cause.unwrap_or(VerdictCause::SingleServer), &serving)
 }
@@ -69,7 +69,11 @@ fn weakness(member: &Member<'_>, judges: &[&Member<'_>]) -> Option<VerdictCause>
     let node = member.name();
     match standings.find(|standing| *standing != MemberStanding::Sharing) {
         None => member.defect().or_else(|| {
-            Some(VerdictCause::Trouble { node, problem: member.status()?.problem.clone()? })
+            let status = member.status()?;
+            match status.problem.clone() {
+                Some(problem) => Some(VerdictCause::Trouble { node, problem }),
+                None => status.checks.is_unproven.then_some(VerdictCause::Changing { node }),
+            }
         }),
         Some(MemberStanding::Silent) => Some(VerdictCause::Silent { node }),
         Some(MemberStanding::OtherConfiguration) => Some(VerdictCause::NotConfigured { node }),

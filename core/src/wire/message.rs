@@ -91,8 +91,8 @@ pub struct FarmSummary {
     pub held: Vec<BucketSet>,
     /// The field is `Unknown` before protocol version 3.
     pub clients: ClientReach,
-    /// The field is `Intact` before protocol version 3.
-    pub probes: ProbeAbility,
+    /// The field is `Good` before protocol version 3.
+    pub health: ApplicationHealth,
 }
 
 /// The result of a node's last probe of the clients' network.
@@ -104,15 +104,17 @@ pub enum ClientReach {
     Silence,
 }
 
-/// Whether the checkers of a running application can run their probes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub enum ProbeAbility {
+/// What the checkers know about a running application, from best to worst.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
+pub enum ApplicationHealth {
     #[default]
-    Intact,
+    Good,
     /// A checker cannot probe, but that may still be a glitch.
-    Interrupted,
-    /// The clients are better off on another node, where the application's death would be noticed.
-    Lost,
+    BrieflyUnknown,
+    /// The application may have died unnoticed.
+    Unknown,
+    /// The application has failed on a farm's node, and has not been seen to work since.
+    Failing,
 }
 
 /// The periodic liveness message between two nodes.

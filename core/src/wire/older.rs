@@ -4,7 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::message::{
-    ClientReach, FarmHeartbeat, FarmSummary, Heartbeat, MirrorSummary, ProbeAbility,
+    ApplicationHealth, ClientReach, FarmHeartbeat, FarmSummary, Heartbeat, MirrorSummary,
     ServingFitness, WitnessRequest, WitnessVerb,
 };
 use crate::{
@@ -111,7 +111,7 @@ struct FarmFields {
     #[serde(skip)]
     clients: ClientReach,
     #[serde(skip)]
-    probes: ProbeAbility,
+    health: ApplicationHealth,
 }
 
 #[derive(Serialize, Deserialize)]

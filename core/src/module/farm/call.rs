@@ -13,7 +13,7 @@ use crate::{
     },
     status::State,
     time::Instant,
-    wire::message::ProbeAbility,
+    wire::message::ApplicationHealth,
 };
 
 impl CheckedModule for FarmModule {
@@ -45,7 +45,7 @@ impl CheckedModule for FarmModule {
             ChecksRequest::Failover(_)
             | ChecksRequest::Probation(_)
             | ChecksRequest::Depends(_) => {}
-            ChecksRequest::Probes(ability) => self.probes = ability,
+            ChecksRequest::Health(health) => self.health = health,
             ChecksRequest::Holds(holds) => self.runner.holds = holds,
         }
         self.settle(now, out);
@@ -53,25 +53,29 @@ impl CheckedModule for FarmModule {
 }
 
 impl FarmModule {
-    /// Leaves out each member whose application could die unnoticed, if all of its groups have a
-    /// member whose checkers work. A glitch of those checkers does not bring it back.
-    pub(super) fn without_unprobed(&self, own: MemberSlot, sharing: MemberSet) -> MemberSet {
-        let those_with = |wanted: ProbeAbility| {
-            let others = self.roster.counted().map(|(slot, summary)| (slot, summary.probes));
-            let found = others.chain([(own, self.probes)]).filter(|(_, it)| *it == wanted);
-            sharing.intersection(found.map(|(slot, _)| slot).collect())
-        };
-        let lost = those_with(ProbeAbility::Lost);
+    pub(super) fn members_no_worse_than(&self, limit: ApplicationHealth) -> MemberSet {
+        let others = self.roster.counted().map(|(slot, summary)| (slot, summary.health));
+        let all = others.chain(self.settings.own.map(|own| (own, self.health)));
+        all.filter(|(_, health)| *health <= limit).map(|(slot, _)| slot).collect()
+    }
+
+    /// Leaves out each member whose application fails or could die unnoticed, if all of its groups
+    /// have a better member. A glitch on the better members neither removes nor readmits one.
+    pub(super) fn healthiest(&self, sharing: MemberSet) -> MemberSet {
+        use ApplicationHealth::{BrieflyUnknown, Good, Unknown};
         let is_replaceable = |slot: &MemberSlot| {
-            let better = match self.view.sharing.contains(*slot) {
-                true => those_with(ProbeAbility::Intact),
-                false => sharing.minus(lost),
+            let limit = match self.members_no_worse_than(Unknown).contains(*slot) {
+                false => Unknown,
+                true if self.view.sharing.contains(*slot) => Good,
+                true => BrieflyUnknown,
             };
+            let better = sharing.intersection(self.members_no_worse_than(limit));
             let mut groups = self.settings.groups.iter().map(|(_, plan)| plan.hosts());
             !better.is_empty()
                 && groups.all(|it| !it.contains(*slot) || !it.intersection(better).is_empty())
         };
-        sharing.minus(lost.iter().filter(is_replaceable).collect())
+        let doubtful = sharing.minus(self.members_no_worse_than(BrieflyUnknown));
+        sharing.minus(doubtful.iter().filter(is_replaceable).collect())
     }
 
     /// Returns which classes of checkers should run. A checker's class says in which phase of the

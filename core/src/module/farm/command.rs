@@ -47,7 +47,8 @@ impl FarmModule {
 
     fn others_share(&self) -> bool {
         let others = self.settings.own.map(|own| self.view.sharing.without(own));
-        others.is_some_and(|others| !others.is_empty())
+        let fit = self.members_no_worse_than(self.health);
+        others.is_some_and(|others| !others.intersection(fit).is_empty())
     }
 
     pub(super) fn obey(

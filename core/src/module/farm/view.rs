@@ -41,7 +41,7 @@ impl FarmModule {
             claims: self.shares.claims(),
             held: self.shares.held(),
             clients: self.clients.own,
-            probes: self.probes,
+            health: self.health,
         })
     }
 

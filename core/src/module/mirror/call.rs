@@ -107,7 +107,7 @@ impl Mirror {
                 self.settings.failover = on;
             }
             ChecksRequest::Probation(is_on) => self.is_on_probation = is_on,
-            ChecksRequest::Probes(ability) => self.probes = ability,
+            ChecksRequest::Health(health) => self.application_health = health,
             ChecksRequest::Holds(holds) => self.runner.holds = holds,
         }
         self.restarts_in_vain &= self.is_on_probation && self.dependency.is_none();

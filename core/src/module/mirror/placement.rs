@@ -18,7 +18,9 @@ use crate::{
     module::{procedure::StopGoal, runner::ModuleKind},
     status::{ClientSilence, Phase, State},
     time::Instant,
-    wire::message::{ClientReach, ProbeAbility, ServingFitness, StartOutlook, WitnessSighting},
+    wire::message::{
+        ApplicationHealth, ClientReach, ServingFitness, StartOutlook, WitnessSighting,
+    },
 };
 
 /// How long a handicap must last. If it hits both nodes, the secondary notices it within this time:
@@ -111,7 +113,9 @@ impl Mirror {
 
     /// Returns whether the application should move, because nothing would notice its death here.
     fn lacks_checker(&self) -> bool {
-        self.probes == ProbeAbility::Lost && self.settings.retries && self.settings.failover
+        self.application_health == ApplicationHealth::Unknown
+            && self.settings.retries
+            && self.settings.failover
     }
 
     fn start_outlook(&self) -> StartOutlook {

@@ -94,7 +94,7 @@ fn farms() -> Message {
         sharing: MemberSet(0b110),
         claims: vec![MemberSet(0b111), MemberSet(0b110)],
         clients: Default::default(),
-        probes: Default::default(),
+        health: Default::default(),
         held: vec![[0, 255].into_iter().collect()],
     };
     Message::Farms(FarmHeartbeat {
