@@ -104,7 +104,7 @@ fn application(
         Err(_) if is_running => (Tone::Warn, words::is_moving(l)),
         Err(Obstacle::NoSecondary) => (Tone::Bad, words::no_secondary(l)),
         Err(Obstacle::LastMember) => (Tone::Bad, words::last_member(l)),
-        Err(Obstacle::Unprobed(node)) => (Tone::Bad, words::unprobed(l, node)),
+        Err(Obstacle::Unproven(node)) => (Tone::Bad, words::unproven(l, node)),
         Err(Obstacle::InTransition) => (Tone::Warn, words::in_transition(l)),
         Err(Obstacle::FailoverOff(node)) => (Tone::Bad, words::failover_off(l, node)),
         Err(Obstacle::NoWitness(node)) => (Tone::Bad, words::no_witness(l, node)),

@@ -56,8 +56,8 @@ pub(super) enum Obstacle {
         "no other node would take its clients: start the module on another node, or stop the module"
     )]
     LastMember,
-    #[error("it is not known to work on {0}: repair the checker there first")]
-    Unprobed(String),
+    #[error("it is not known to work on {0}: repair it there, or stop the module")]
+    Unproven(String),
     #[error("the module is starting, stopping or changing its role: try again when it has settled")]
     InTransition,
     #[error("failover is off on {0}: switch over with `havre swap` first")]
@@ -170,8 +170,12 @@ impl EvacuationSurvey {
         let mut members = self.elsewhere(&module.name, &[State::Up]);
         members.retain(|(_, it)| it.farm.as_ref().is_some_and(|farm| farm.drain == DrainState::No));
         let (other, _) = members.first().ok_or(Obstacle::LastMember)?;
-        if !members.iter().any(|(_, there)| there.checks.unprobed.is_empty()) {
-            return Err(Obstacle::Unprobed(other.name.clone()));
+        if !members.iter().any(|(_, there)| {
+            !there.checks.is_unproven
+                && there.checks.late.is_empty()
+                && there.failed_script.is_none()
+        }) {
+            return Err(Obstacle::Unproven(other.name.clone()));
         }
         // A farm behind an external load balancer has no packet filter. Nothing could turn new
         // clients away, so the module cannot be drained.
@@ -249,15 +253,14 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_is_being_drained_or_cannot_be_probed_takes_no_clients_over() {
+    fn a_member_that_is_being_drained_or_unproven_takes_no_clients_over() {
         let mut survey = pair(State::Up, State::Up);
-        for (drain, unprobed, expected) in [
-            (DrainState::No, None, Ok(Some(Departure::Stop))),
-            (DrainState::Under, None, Err(Obstacle::LastMember)),
-            (DrainState::No, Some("custom.web"), Err(Obstacle::Unprobed("node2".to_owned()))),
+        for (drain, is_unproven, expected) in [
+            (DrainState::No, false, Ok(Some(Departure::Stop))),
+            (DrainState::Under, false, Err(Obstacle::LastMember)),
+            (DrainState::No, true, Err(Obstacle::Unproven("node2".to_owned()))),
         ] {
-            survey.others[0].modules[0].checks.unprobed =
-                Vec::from_iter(unprobed.map(str::to_owned));
+            survey.others[0].modules[0].checks.is_unproven = is_unproven;
             let (members, groups) = (Vec::new(), Vec::new());
             let farm =
                 FarmStatus { leader: None, members, groups, open: true, drain, connections: 0 };

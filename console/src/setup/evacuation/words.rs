@@ -90,11 +90,11 @@ crate::words::words! {
          anderen Server oder stoppen Sie sie."
         "Ningún otro servidor asumiría los clientes. Inicie la aplicación en otro servidor o \
          deténgala.";
-    unprobed(node)
-        "The application cannot be checked on {node}. Repair that check first."
-        "L’application ne peut pas être contrôlée sur {node}. Réparez d’abord ce contrôle."
-        "Die Anwendung lässt sich auf {node} nicht prüfen. Reparieren Sie zuerst diese Prüfung."
-        "La aplicación no se puede comprobar en {node}. Repare primero esa comprobación.";
+    unproven(node)
+        "The application is not known to work on {node}. Repair it there first."
+        "Rien ne confirme que l’application fonctionne sur {node}. Réparez-la d’abord."
+        "Es ist nicht bestätigt, dass die Anwendung auf {node} läuft. Reparieren Sie sie zuerst."
+        "No consta que la aplicación funcione en {node}. Repárela primero.";
     in_transition()
         "The application is starting, stopping or changing its role. Wait until that has ended."
         "L’application démarre, s’arrête ou change de rôle. Attendez la fin de l’opération."
