@@ -90,10 +90,9 @@ pub(crate) fn of(
     }
     let misses_a_peer = |node| status(node).is_none_or(|it| it.peers.iter().any(|it| !it.alive));
     let mut headline = headline(l, verdict, module.members.iter().any(misses_a_peer));
-    let is_unprobed = |node| status(node).is_some_and(|it| !it.checks.unprobed.is_empty());
     if verdict.protection == Protection::Unprotected
         && !matches!(verdict.cause, VerdictCause::Diverged | VerdictCause::CheckFails { .. })
-        && verdict.serving.iter().map(is_unprobed).min() == Some(true)
+        && is_unprobed(verdict.serving.iter().map(status))
     {
         headline = words::is_unknown(l);
     }
@@ -291,6 +290,13 @@ pub(crate) fn advice(l: Language, advice: &VerdictAdvice) -> String {
         VerdictAdvice::WitnessSwitchedOff => words::witness_switched_off(l),
         VerdictAdvice::NoWitness => words::no_witness(l),
     }
+}
+
+/// Returns whether none of the nodes that accept clients can probe the application.
+fn is_unprobed<'a>(serving: impl Iterator<Item = Option<&'a ModuleStatus>>) -> bool {
+    let accepting =
+        serving.filter(|it| it.and_then(|it| it.farm.as_ref()).is_none_or(|it| it.open));
+    accepting.map(|it| it.is_some_and(|it| !it.checks.unprobed.is_empty())).min() == Some(true)
 }
 
 fn headline(l: Language, verdict: &Verdict, has_silent_node: bool) -> String {
