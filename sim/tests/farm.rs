@@ -482,3 +482,19 @@ fn a_node_that_was_unable_to_probe_is_named_unless_a_check_fails_elsewhere() {
         |it: &TestCluster| matches!(verdict(it, &[A, B]).cause, VerdictCause::CheckFails { .. });
     assert!(w.until(Duration::from_secs(11), fails));
 }
+
+#[test]
+fn a_farm_whose_last_node_is_drained_runs_only_with_retries() {
+    for (retry, expected) in
+        [(None, Protection::NotRunning), (Some(Duration::from_secs(5)), Protection::Unprotected)]
+    {
+        let mut setup = farm(2);
+        setup.restart_limit.retry = retry;
+        let mut w = up(setup);
+        w.play("order = 'b', do = 'drain'\nafter = '2s', power_cut = 'a'");
+        w.run_ms(5_000);
+        let found = verdict(&w, &[B]);
+        assert_eq!(found.protection, expected);
+        assert_eq!(matches!(found.cause, VerdictCause::Drained { .. }), retry.is_none());
+    }
+}

@@ -274,7 +274,7 @@ impl FarmModule {
         };
         let mut view = election::elect(own, &self.roster.candidates());
         if view.leader == Some(slot) && self.settings.retries {
-            view.sharing = self.healthiest(view.sharing);
+            view.sharing = self.choose_sharing(slot, view.sharing);
         }
         let known = self.view.sharing;
         if mutant::active(Mutant::FarmForgetsReturned) && known.len() > 1 {

@@ -16,6 +16,11 @@ pub(super) fn judge(members: &[Member<'_>]) -> Verdict {
     if let Some(verdict) = without_clients(&serving, &members) {
         return verdict;
     }
+    let is_drained = |it: &Member<'_>| standing(it, it) == Some(MemberStanding::Draining);
+    if serving.iter().all(|it| is_drained(it) && !is_open(it)) {
+        let cause = VerdictCause::Drained { node: serving[0].name() };
+        return Verdict::new(Protection::NotRunning, cause, &serving);
+    }
     let shares = |member: &&Member<'_>| standing(member, member) == Some(MemberStanding::Sharing);
     let mut judges: Vec<_> = serving.iter().copied().filter(shares).collect();
     if let Some(cause) = split(&judges) {
@@ -27,7 +32,8 @@ pub(super) fn judge(members: &[Member<'_>]) -> Verdict {
     let (mut nodes, mut weaknesses) = (Vec::new(), Vec::new());
     for member in members {
         match weakness(member, &judges) {
-            Some(cause) => weaknesses.push(cause),
+            // If a drained member stands in, the fault of another member matters more.
+            Some(cause) => weaknesses.push((!(is_drained(member) && is_open(member)), cause)),
             None => nodes.push(member.name()),
         }
     }
@@ -35,8 +41,16 @@ pub(super) fn judge(members: &[Member<'_>]) -> Verdict {
         return Verdict::new(Protection::Protected, VerdictCause::FarmShares { nodes }, &serving);
     }
     let rank = |it: &VerdictCause| (matches!(it, VerdictCause::CheckFails { .. }), it.rank());
-    let cause = weaknesses.into_iter().rev().max_by_key(rank);
-    Verdict::new(Protection::Unprotected, cause.unwrap_or(VerdictCause::SingleServer), &serving)
+    let cause = weaknesses.into_iter().rev().max_by_key(|(matters, it)| (*matters, rank(it)));
+    Verdict::new(
+        Protection::Unprotected,
+        cause.map_or(VerdictCause::SingleServer, |it| it.1),
+        &serving,
+    )
+}
+
+fn is_open(member: &Member<'_>) -> bool {
+    member.status().and_then(|it| it.farm.as_ref()).is_some_and(|it| it.open)
 }
 
 /// Returns the standing of `member` (sharing, draining and so on) according to the member `judge`.

@@ -59,9 +59,17 @@ impl FarmModule {
         all.filter(|(_, health)| *health <= limit).map(|(slot, _)| slot).collect()
     }
 
+    /// Chooses among the `willing` members. Drained members stand in only if they are all better.
+    pub(super) fn choose_sharing(&self, own: MemberSlot, willing: MemberSet) -> MemberSet {
+        let others = self.roster.counted();
+        let able = others.filter(|(_, it)| it.ready && !it.listening && it.hears.contains(own));
+        let best = self.healthiest(able.map(|(slot, _)| slot).chain([own]).collect());
+        if best.intersection(willing).is_empty() { best } else { self.healthiest(willing) }
+    }
+
     /// Leaves out each member whose application fails or could die unnoticed, if all of its groups
     /// have a better member. A glitch on the better members neither removes nor readmits one.
-    pub(super) fn healthiest(&self, sharing: MemberSet) -> MemberSet {
+    fn healthiest(&self, sharing: MemberSet) -> MemberSet {
         use ApplicationHealth::{BrieflyUnknown, Good, Unknown};
         let is_replaceable = |slot: &MemberSlot| {
             let limit = match self.members_no_worse_than(Unknown).contains(*slot) {
