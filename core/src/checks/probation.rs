@@ -134,7 +134,7 @@ impl Checks {
     }
 
     pub(super) fn awaits_first_finding(&self) -> bool {
-        self.classes.prim
+        self.runs_application()
             && self.start == StartProgress::Pending
             && self.undecided().any(|it| it.settings().watches_application())
     }

@@ -4,7 +4,7 @@
 //! - A command that stops a module goes to the primary first, so that the secondary receives the
 //!   primary's last writes.
 //! - `stopstart` goes to one node at a time, and to the primary last. For a farm, `restart` also
-//!   goes to one node at a time.
+//!   goes to one node at a time, and first to those on which the application has failed.
 //! - `swap` is sent only once, even if several nodes were named.
 
 use std::time::{Duration, Instant};
@@ -23,6 +23,8 @@ const POLL: Duration = Duration::from_millis(100);
 const BEGIN_LIMIT: Duration = Duration::from_secs(5);
 /// How long a module may stay NotReady before its restart counts as failed.
 const WAIT_LIMIT: Duration = Duration::from_secs(60);
+/// How long the checkers of a farm may take to see a restarted application.
+const APPEARING_LIMIT: Duration = Duration::from_mins(5);
 
 /// Returns whether each node must be ready again before the next node receives the command.
 pub fn one_by_one(command: ModuleCommand, module: &ModuleStatus) -> bool {
@@ -39,7 +41,11 @@ pub fn sorted<T>(
 ) -> Vec<T> {
     places.sort_by_key(|place| {
         let module = module(place);
-        (module.name.clone(), serves(module.state) == one_by_one(command, module))
+        (
+            module.name.clone(),
+            serves(module.state) == one_by_one(command, module),
+            !has_yet_to_appear(module),
+        )
     });
     if command == ModuleCommand::Swap {
         places.dedup_by(|a, b| module(a).name == module(b).name);
@@ -47,10 +53,19 @@ pub fn sorted<T>(
     places
 }
 
+/// Returns whether a farm's checkers look for the application, and have not found it working.
+fn has_yet_to_appear(module: &ModuleStatus) -> bool {
+    let checks = &module.checks;
+    module.farm.is_some()
+        && checks.unprobed.is_empty()
+        && (checks.awaits_first_finding || checks.is_unproven || !checks.late.is_empty())
+}
+
 /// Waits until a restarted module is ready again.
 pub async fn back(client: &AdminClient, before: &ModuleStatus) -> Result<()> {
     let begun = Instant::now();
     let mut blocked: Option<Instant> = None;
+    let mut first_start = None;
     loop {
         tokio::time::sleep(POLL).await;
         let snapshot = client.status().await?;
@@ -59,7 +74,13 @@ pub async fn back(client: &AdminClient, before: &ModuleStatus) -> Result<()> {
         };
         let has_not_begun = now.since == before.since && begun.elapsed() < BEGIN_LIMIT;
         if now.phase == Phase::Ready && !has_not_begun {
-            return Ok(());
+            if !has_yet_to_appear(now) {
+                return Ok(());
+            }
+            let (starts, at) = *first_start.get_or_insert_with(|| (now.starts, Instant::now()));
+            if now.starts > starts || at.elapsed() > APPEARING_LIMIT {
+                bail!("no checker has seen {0} work there: see `havre log -m {0}`", now.name);
+            }
         }
         if now.phase != Phase::NotReady {
             blocked = None;
