@@ -211,3 +211,30 @@ fn a_secondary_is_not_evacuated_while_the_state_of_the_application_is_unknown() 
     symlink("/bin/sh", site.path("shell")).expect("links");
     site.says(1, "state -v", &["is protected"]);
 }
+
+#[test]
+fn a_rolling_restart_ends_at_the_node_on_which_the_application_does_not_appear() {
+    need::root();
+    let mut site = OperatedCluster::build(|place| {
+        let scripts = [
+            ("start_both", "#!/bin/sh\n"),
+            ("stop_both", "#!/bin/sh\ntouch \"$SAFEVAR/dead\"\n"),
+            ("probe", "#!/bin/sh\n[ ! -e \"$SAFEVAR/dead\" ]\n"),
+        ];
+        let mut module = mirror(&place.join("data/files"), &scripts);
+        module.name = "web".into();
+        module.userconfig = r#"<safe><service mode="farm"><farm><lan name="net0"/></farm><user/>
+            <check><custom ident="app" when="both" exec="probe" action="restart" interval="1"/>
+            </check><failover period="200" handle_time="500"/></service></safe>"#
+            .into();
+        two_nodes(&place.join("data"), vec![module])
+    });
+    for node in [0, 1] {
+        site.start(node);
+        site.commands(node, "start -m web");
+    }
+    site.says(0, "state -v", &["is protected"]);
+    let output = site.refused(0, "-H node1,node2 restart -m web");
+    assert!(output.contains("no checker has seen web work there"), "{output}");
+    assert!(!site.cluster.state_dir(1).join("dead").exists());
+}
