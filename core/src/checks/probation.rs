@@ -171,11 +171,14 @@ impl Checks {
         }
         // A power cut may come before the repair. A slow start or a glitch clears itself at once.
         let is_missing = self.application_checkers().any(|it| it.is_long_late(now));
-        if self.runs_application()
-            && (is_missing || self.has_died_early())
-            && !self.is_on_probation()
+        let has_died = self.has_died_early();
+        // One good probe must not bring the clients back to a farm's member that keeps crashing.
+        let span = self.settings.proof_time().filter(|_| has_died && !self.settings.is_mirror);
+        let span = span.unwrap_or_default();
+        if self.runs_application() && (is_missing || has_died) && self.record.probation < Some(span)
         {
-            self.begin_probation(Duration::ZERO);
+            self.glitch_until = None;
+            self.begin_probation(span);
             self.persist(now, None, out);
         }
         self.works_since = self.application_works().then(|| self.works_since.unwrap_or(now));
