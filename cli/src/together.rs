@@ -12,7 +12,7 @@ use havre_runtime::{
     api::{
         client::{AdminClient, ClientError},
         command::word_of,
-        sequence::{self, back, one_by_one},
+        sequence::{self, back, is_awaited},
     },
     terminal::{self, print},
 };
@@ -132,12 +132,14 @@ pub(super) fn give(
             client.give(name, command, args.identity.as_deref()).await?;
             under_way(command, name)
         });
-        let more = places.get(at + 1).is_some_and(|next| next.module.name == *name);
+        let count = |all: &[ModuleOnNode]| all.iter().filter(|it| it.module.name == *name).count();
         match given {
             Err(error) => failed(&place.target, &error),
-            Ok(()) if more && one_by_one(command, &place.module) => {
+            Ok(()) if is_awaited(command, &place.module, count(&places[..at]), count(&places)) => {
                 with_client(&place.target, async |client| back(&client, &place.module).await)
-                    .with_context(|| format!("the other nodes of {name} were left as they are"))?;
+                    .with_context(|| {
+                        format!("any further nodes of {name} were left as they are")
+                    })?;
             }
             Ok(()) => {}
         }

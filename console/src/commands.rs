@@ -58,12 +58,13 @@ pub(crate) async fn give(
     let (count, mut halt) = (places.len(), None);
     for (at, (node, status)) in places.into_iter().enumerate() {
         let client = console.client(&node).on_behalf(&caller.0);
-        let error = match &halt {
+        let mut error = match &halt {
             Some(why) => Some(format!("skipped: {why}")),
             None => client.give(module, command, None).await.err().map(|error| error.to_string()),
         };
-        if error.is_none() && at + 1 < count && sequence::one_by_one(command, &status) {
-            halt = sequence::back(&client, &status).await.err().map(|why| format!("{node}: {why}"));
+        if error.is_none() && sequence::is_awaited(command, &status, at, count) {
+            error = sequence::back(&client, &status).await.err().map(|why| why.to_string());
+            halt = error.as_ref().map(|why| format!("{node}: {why}"));
         }
         outcomes.push(NodeCommandOutcome { node, error });
     }

@@ -304,6 +304,7 @@ impl Checks {
             switches: self.record.switches,
             never_enabled: self.never_enabled(),
             late: late.map(|it| it.settings().resource.to_string()).collect(),
+            proof_time: self.proof_time(),
             is_unproven: self.is_unproven(),
             awaits_first_finding: self.awaits_first_finding(),
             unprobed: self.unprobed().map(|it| it.settings().resource.to_string()).collect(),

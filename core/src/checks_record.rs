@@ -136,6 +136,9 @@ pub struct ChecksStatus {
     /// The resources of the running application whose checkers cannot run their probes.
     #[serde(default)]
     pub unprobed: Vec<String>,
+    /// How long the checkers need to look at the application again. It is unset if none can.
+    #[serde(default)]
+    pub proof_time: Option<Duration>,
 }
 
 /// A checker that does not run until its class is enabled with `errd enable`.

@@ -212,14 +212,14 @@ fn a_secondary_is_not_evacuated_while_the_state_of_the_application_is_unknown() 
     site.says(1, "state -v", &["is protected"]);
 }
 
-#[test]
-fn a_rolling_restart_ends_at_the_node_on_which_the_application_does_not_appear() {
+/// Returns a farm whose probe fails while the file `dead` exists. After a restart, it passes once.
+fn short_lived_farm() -> OperatedCluster {
     need::root();
     let mut site = OperatedCluster::build(|place| {
         let scripts = [
             ("start_both", "#!/bin/sh\n"),
-            ("stop_both", "#!/bin/sh\ntouch \"$SAFEVAR/dead\"\n"),
-            ("probe", "#!/bin/sh\n[ ! -e \"$SAFEVAR/dead\" ]\n"),
+            ("stop_both", "#!/bin/sh\ntouch \"$SAFEVAR/dying\"\n"),
+            ("probe", "#!/bin/sh\ncd \"$SAFEVAR\"\n[ -e dead ] && exit 1\nmv dying dead || true\n"),
         ];
         let mut module = mirror(&place.join("data/files"), &scripts);
         module.name = "web".into();
@@ -234,7 +234,13 @@ fn a_rolling_restart_ends_at_the_node_on_which_the_application_does_not_appear()
         site.commands(node, "start -m web");
     }
     site.says(0, "state -v", &["is protected"]);
+    site
+}
+
+#[test]
+fn a_rolling_restart_ends_at_the_node_on_which_the_application_does_not_last() {
+    let site = short_lived_farm();
     let output = site.refused(0, "-H node1,node2 restart -m web");
-    assert!(output.contains("no checker has seen web work there"), "{output}");
-    assert!(!site.cluster.state_dir(1).join("dead").exists());
+    assert!(output.contains("no checker has seen web keep working there"), "{output}");
+    assert_eq!(site.status(1, "web").starts, 1);
 }

@@ -105,6 +105,10 @@ impl Checks {
             && (!self.has_had_last_look || self.is_confirming())
     }
 
+    pub(super) fn proof_time(&self) -> Option<Duration> {
+        self.settings.proof_time().filter(|_| !self.is_unwatched())
+    }
+
     fn application_checkers(&self) -> impl Iterator<Item = &Checker> {
         self.checkers.iter().filter(|it| it.settings().watches_application())
     }

@@ -32,6 +32,13 @@ pub fn one_by_one(command: ModuleCommand, module: &ModuleStatus) -> bool {
         || command == ModuleCommand::Restart && module.farm.is_some()
 }
 
+/// Returns whether the node at index `at`, of `count` nodes, is awaited with [`back`]. The last
+/// node is awaited only in a farm whose checkers can tell whether the restart has worked.
+pub fn is_awaited(command: ModuleCommand, module: &ModuleStatus, at: usize, count: usize) -> bool {
+    let is_checked = module.farm.is_some() && module.checks.proof_time.is_some();
+    one_by_one(command, module) && (at + 1 < count || count > 1 && is_checked)
+}
+
 /// Sorts `places` into the order in which they receive the command. Each place is one module on one
 /// node.
 pub fn sorted<T>(
@@ -61,11 +68,11 @@ fn has_yet_to_appear(module: &ModuleStatus) -> bool {
         && (checks.awaits_first_finding || checks.is_unproven || !checks.late.is_empty())
 }
 
-/// Waits until a restarted module is ready again.
+/// Waits until a restarted module is ready again, and a farm's application has lasted.
 pub async fn back(client: &AdminClient, before: &ModuleStatus) -> Result<()> {
     let begun = Instant::now();
     let mut blocked: Option<Instant> = None;
-    let mut first_start = None;
+    let (mut first_start, mut works_since) = (None, None::<Instant>);
     loop {
         tokio::time::sleep(POLL).await;
         let snapshot = client.status().await?;
@@ -74,12 +81,20 @@ pub async fn back(client: &AdminClient, before: &ModuleStatus) -> Result<()> {
         };
         let has_not_begun = now.since == before.since && begun.elapsed() < BEGIN_LIMIT;
         if now.phase == Phase::Ready && !has_not_begun {
-            if !has_yet_to_appear(now) {
+            let Some(proof_time) = now.checks.proof_time.filter(|_| now.farm.is_some()) else {
                 return Ok(());
-            }
+            };
             let (starts, at) = *first_start.get_or_insert_with(|| (now.starts, Instant::now()));
             if now.starts > starts || at.elapsed() > APPEARING_LIMIT {
-                bail!("no checker has seen {0} work there: see `havre log -m {0}`", now.name);
+                bail!(
+                    "no checker has seen {0} keep working there: see `havre log -m {0}`",
+                    now.name
+                );
+            }
+            works_since =
+                (!has_yet_to_appear(now)).then(|| works_since.unwrap_or_else(Instant::now));
+            if works_since.is_some_and(|since| since.elapsed() >= proof_time) {
+                return Ok(());
             }
         }
         if now.phase != Phase::NotReady {
