@@ -244,3 +244,12 @@ fn a_rolling_restart_ends_at_the_node_on_which_the_application_does_not_last() {
     assert!(output.contains("no checker has seen web keep working there"), "{output}");
     assert_eq!(site.status(1, "web").starts, 1);
 }
+
+#[test]
+fn the_evacuation_of_a_farm_node_waits_for_a_new_probe_on_the_other_node() {
+    let site = short_lived_farm();
+    fs::write(site.cluster.state_dir(0).join("dying"), "").expect("writes");
+    site.refused(1, "evacuate");
+    let status = site.status(1, "web");
+    assert_eq!((status.state, status.starts), (State::Up, 1));
+}

@@ -185,9 +185,8 @@ impl NodeEvacuation {
         (self.report)(&format!("{name}: {departure}\n"))?;
         if departure == Departure::Drain {
             self.drain(name).await?;
-            // Check again, because the farm's other members may have left in the meantime.
-            self.survey().await?.departure_of(name)?;
         }
+        self.watch_other_members(&survey, name).await?;
         self.client.give(name, ModuleCommand::Stop, None).await?;
         let stopped = |module: &ModuleStatus| has_reached(module, &[State::Stop]);
         let here = self.watch(&self.client, name, self.timeout_seconds, stopped).await?;

@@ -1,6 +1,6 @@
 //! Watches whether the applications last on the nodes that have taken them over.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use havre_core::{
@@ -9,7 +9,7 @@ use havre_core::{
 };
 use havre_runtime::api::client::ClientError;
 
-use super::{EvacuationSurvey, NodeEvacuation, has_reached, lacks_daemon};
+use super::{EvacuationSurvey, NodeEvacuation, POLL, has_reached, lacks_daemon};
 use crate::cluster_status::{has_silenced_failure, is_unchecked};
 
 /// How long the daemon of the other node may need to restart.
@@ -57,6 +57,25 @@ impl NodeEvacuation {
         let Err((index, failure)) = proof else { return Ok(()) };
         let sequel = self.fail_back(node, &all[index].node, &all[index].status.name, stopped).await;
         bail!("{failure:#}{sequel}")
+    }
+
+    /// Fails unless a farm's other members keep serving until their checkers have looked again.
+    pub(super) async fn watch_other_members(
+        &self,
+        survey: &EvacuationSurvey,
+        name: &str,
+    ) -> Result<()> {
+        let others = survey.elsewhere(name, &[State::Up]);
+        let spans = others.iter().map(|(_, it)| it.checks.proof_time.unwrap_or_default());
+        let Some(span) = spans.max() else { return Ok(()) };
+        if !span.is_zero() {
+            (self.report)(&format!("{name}: checking that it keeps running on another node\n"))?;
+        }
+        let ends = Instant::now() + span;
+        while self.survey().await?.departure_of(name)?.is_some() && Instant::now() < ends {
+            tokio::time::sleep(POLL).await;
+        }
+        Ok(())
     }
 
     /// An error comes with the index of the application that has failed.
