@@ -108,7 +108,8 @@ async fn until_empty(client: &AdminClient, name: &str, seconds: u64) -> Result<E
     let begun = Instant::now();
     loop {
         let farm = farm_of(client, name).await?;
-        if farm.drain == DrainState::Done {
+        // With `--stop`, the stop ends the drain at once.
+        if farm.drain == DrainState::Done || client.module_status(name).await?.stays_stopped() {
             print("no connection is left\n")?;
             return Ok(ExitCode::SUCCESS);
         }
