@@ -116,6 +116,7 @@ pub(super) fn give(
             "no module is in a state in which `{command}` applies: see `havre state`\n"
         ))?;
     }
+    let mut restarted = Vec::new();
     for (at, place) in places.iter().enumerate() {
         let name = &place.module.name;
         if let (Some(node), true) = (&place.target.node, targets.len() > 1) {
@@ -140,11 +141,25 @@ pub(super) fn give(
                     .with_context(|| {
                         format!("any further nodes of {name} were left as they are")
                     })?;
+                restarted.push(place);
             }
             Ok(()) => {}
         }
     }
+    for place in restarted.into_iter().filter(|it| it.module.farm.is_some()) {
+        still_works(place).unwrap_or_else(|error| failed(&place.target, &error));
+    }
     Ok(worst)
+}
+
+/// Fails if a farm's application has died on one node while later nodes were being restarted.
+fn still_works(place: &ModuleOnNode) -> Result<()> {
+    let name = &place.module.name;
+    let now = with_client(&place.target, async |client| Ok(client.module_status(name).await?))?;
+    if now.phase != Phase::Ready || now.checks.is_unproven && now.checks.unprobed.is_empty() {
+        bail!("{name} has failed since its restart: see `havre log -m {name}`");
+    }
+    Ok(())
 }
 
 /// Stops a module because the daemon is about to shut down. The stop lasts only until the daemon

@@ -212,13 +212,14 @@ fn a_secondary_is_not_evacuated_while_the_state_of_the_application_is_unknown() 
     site.says(1, "state -v", &["is protected"]);
 }
 
-/// Returns a farm whose probe fails while the file `dead` exists. After a restart, it passes once.
-fn short_lived_farm() -> OperatedCluster {
+/// Returns a farm whose probe fails while the file `dead` exists. The file `dying` lets it pass
+/// once more. A restart creates the file `sequel`.
+fn checked_farm(sequel: &str) -> OperatedCluster {
     need::root();
     let mut site = OperatedCluster::build(|place| {
         let scripts = [
             ("start_both", "#!/bin/sh\n"),
-            ("stop_both", "#!/bin/sh\ntouch \"$SAFEVAR/dying\"\n"),
+            ("stop_both", &format!("#!/bin/sh\ntouch \"$SAFEVAR/{sequel}\"\n")),
             ("probe", "#!/bin/sh\ncd \"$SAFEVAR\"\n[ -e dead ] && exit 1\nmv dying dead || true\n"),
         ];
         let mut module = mirror(&place.join("data/files"), &scripts);
@@ -239,7 +240,7 @@ fn short_lived_farm() -> OperatedCluster {
 
 #[test]
 fn a_rolling_restart_ends_at_the_node_on_which_the_application_does_not_last() {
-    let site = short_lived_farm();
+    let site = checked_farm("dying");
     let output = site.refused(0, "-H node1,node2 restart -m web");
     assert!(output.contains("no checker has seen web keep working there"), "{output}");
     assert_eq!(site.status(1, "web").starts, 1);
@@ -247,9 +248,19 @@ fn a_rolling_restart_ends_at_the_node_on_which_the_application_does_not_last() {
 
 #[test]
 fn the_evacuation_of_a_farm_node_waits_for_a_new_probe_on_the_other_node() {
-    let site = short_lived_farm();
+    let site = checked_farm("dying");
     fs::write(site.cluster.state_dir(0).join("dying"), "").expect("writes");
     site.refused(1, "evacuate");
     let status = site.status(1, "web");
     assert_eq!((status.state, status.starts), (State::Up, 1));
+}
+
+#[test]
+fn a_rolling_restart_fails_if_the_first_node_fails_while_the_last_one_restarts() {
+    let site = checked_farm("restarted");
+    let mut restart = site.spawn(0, "-H node1,node2 restart -m web");
+    let mut lines = BufReader::new(restart.stdout.take().expect("a pipe")).lines();
+    assert!(lines.any(|it| it.expect("text") == "-- node2"));
+    fs::write(site.cluster.state_dir(0).join("dead"), "").expect("writes");
+    assert!(!restart.wait().expect("it ends").success());
 }
