@@ -138,8 +138,8 @@ pub enum ClusterKind {
     /// Mirror pairs with failing, hanging or very slow disks, starts that fail on one node, and
     /// nodes that are restored from snapshots.
     Sick,
-    /// Mirror pairs with the shipped settings and no administrator, whose application fails again
-    /// and again.
+    /// Mirror pairs and farms with the shipped settings and no administrator, whose application
+    /// fails again and again.
     Unattended,
     /// Mirrors whose nodes, witness and addresses are changed while faults strike.
     Members,

@@ -151,6 +151,8 @@ pub enum CheckStep {
     Again,
     /// The checker cannot determine the state.
     Silent,
+    /// The subject fails, and no start script repairs it.
+    Breaks,
 }
 
 /// An administrator's command that concerns checks.

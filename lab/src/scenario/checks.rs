@@ -73,6 +73,10 @@ impl ScenarioRun<'_> {
                 self.skip(index, "the program nft is not installed (package nftables)");
                 return Ok(HitCounter::Fixed(1));
             }
+            Some(_) if to == CheckStep::Breaks => {
+                self.skip(index, "the laboratory's start scripts always repair the application");
+                return Ok(HitCounter::Fixed(1));
+            }
             Some(subject) => subject.clone(),
             None => {
                 self.skip(index, "no checker in the file monitors that resource");
@@ -206,7 +210,7 @@ impl ScenarioRun<'_> {
             (CheckerSubject::VirtualAddress, _) | (_, CheckStep::Again | CheckStep::Silent) => {
                 Some(false)
             }
-            (_, CheckStep::Fails | CheckStep::Works) => None,
+            (_, CheckStep::Fails | CheckStep::Breaks | CheckStep::Works) => None,
         })
     }
 

@@ -2,18 +2,19 @@
 //! node could run it, or if the wait is [unavoidable](super::waits).
 //!
 //! The faults of a plan end, which would hide a wait for a repair. An *abandonment* therefore
-//! copies the simulation at a random moment, perhaps kills one more machine, and never repairs
+//! copies the simulation at a random moment, perhaps adds a [`LastingFault`], and never repairs
 //! anything in the copy. The original run is not affected.
 
 use std::time::Duration;
 
 use havre_core::{
-    effect::ModuleCommand,
+    effect::{ModuleCommand, ScriptName},
     status::{Phase, State},
 };
 
 use super::{
-    DirectEngine, MODULE, event::MachineInput, lone_fault::LoneFault, waits::UnavoidableWait,
+    DirectEngine, MODULE, event::MachineInput, lone_fault::LoneFault, service::ServiceMeter,
+    waits::UnavoidableWait,
 };
 use crate::{
     chance::{Chance, DrawPurpose},
@@ -22,7 +23,8 @@ use crate::{
     expect::{Condition, Property},
     net::HostId,
     oracle::ObservedCluster,
-    plan::{PlanAction, Policy, RunPlan},
+    plan::{CheckStep, PlanAction, Policy, RunPlan, ScriptFault, ScriptKind},
+    time::SimTime,
 };
 
 /// The longest outage without a reason. It covers the longest pause between two retries.
@@ -34,6 +36,35 @@ const RARITY: u64 = 16;
 /// During a membership change, one also follows one in this many events of any kind.
 const RARITY_IN_CHANGE: u64 = 64;
 const ABANDONMENTS_MAX: u32 = 6;
+/// A farm has come back when working nodes have had all of its clients for this long.
+const FARM_STEADY: Duration = Duration::from_secs(20);
+const LOOK_PERIOD: Duration = Duration::from_secs(2);
+
+/// The fault that hits one machine when it is abandoned.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum LastingFault {
+    Death,
+    /// The application dies, and every start script fails.
+    FailingStarts,
+    /// The application dies, and never appears again although its start script succeeds.
+    BrokenApplication,
+    /// The application dies for good, and its checkers cannot probe it.
+    UnseenDeath,
+}
+
+impl LastingFault {
+    const OF_APPLICATION: [Self; 3] =
+        [Self::FailingStarts, Self::BrokenApplication, Self::UnseenDeath];
+
+    fn describe(self, host: HostId) -> String {
+        match self {
+            Self::Death => format!("{host} dies"),
+            Self::FailingStarts => format!("every start fails on {host}"),
+            Self::BrokenApplication => format!("the application breaks on {host}"),
+            Self::UnseenDeath => format!("the application and its checkers break on {host}"),
+        }
+    }
+}
 
 pub(super) struct Abandonments {
     shown: [Option<(State, Phase)>; 2],
@@ -44,18 +75,21 @@ pub(super) struct Abandonments {
 }
 
 impl Abandonments {
-    /// Returns `None` unless the plan has an unattended mirror with a witness, which nobody stops.
+    /// Returns `None` unless the plan has an unattended farm, or an unattended mirror with a
+    /// witness, which nobody stops.
     pub(super) fn of(plan: &RunPlan) -> Option<Self> {
-        use ModuleCommand::{ForceStop, Stop};
+        use ModuleCommand::{Drain, ForceStop, Stop};
         let setup = &plan.setup;
         let mut actions = plan.steps.iter().map(|step| &step.action);
         let applies = setup.unattended
-            && setup.farm.is_none()
-            && setup.policy == Policy::Lease
-            && setup.failover
+            && (setup.farm.is_some() || setup.policy == Policy::Lease && setup.failover)
             && plan.expect.judged().contains(&Property::ComesBack)
-            && !actions
-                .any(|it| matches!(it, PlanAction::Command { command: Stop | ForceStop, .. }));
+            && !actions.any(|it| {
+                matches!(
+                    it,
+                    PlanAction::Command { command: Stop | ForceStop | Drain { stop: true }, .. }
+                )
+            });
         applies.then_some(Self {
             shown: [None; 2],
             has_formed: false,
@@ -71,10 +105,10 @@ impl Abandonments {
             HostId::DATA.map(|host| direct.machines[host.index()].node()?.node.shown(MODULE));
         let is_occasion = std::mem::replace(&mut self.shown, shown) != shown
             || direct.queue.peek().is_some_and(|(_, next)| direct.disturbs(next));
-        self.try_heir(direct, is_occasion);
-        self.has_formed = self.has_formed
-            || direct.holds(Condition::InSync)
-                && direct.witness_record().is_some_and(|it| it.generation.is_some());
+        if direct.plan.setup.farm.is_none() {
+            self.try_heir(direct, is_occasion);
+        }
+        self.has_formed = self.has_formed || direct.has_formed();
         let chance = Chance::new(direct.seed, DrawPurpose::Fault, direct.events);
         let is_drawn = self.count < ABANDONMENTS_MAX
             && (is_occasion && chance.below(0, RARITY) == 0
@@ -84,11 +118,10 @@ impl Abandonments {
             return;
         }
         self.count += 1;
-        let victim = direct.members().get(chance.below(1, 5) as usize).copied();
-        let victim = victim.filter(|_| !is_last);
+        let victim = direct.draw_lasting_fault(chance).filter(|_| !is_last);
         if let Err(harm) = direct.copy_without_plan().comes_back(victim, None) {
-            let death = victim.map(|it| format!("{it} dies and ")).unwrap_or_default();
-            direct.violated(Property::ComesBack, format!("if {death}nothing is repaired, {harm}"));
+            let fault = victim.map(|(host, it)| it.describe(host) + " and ").unwrap_or_default();
+            direct.violated(Property::ComesBack, format!("if {fault}nothing is repaired, {harm}"));
         }
     }
 
@@ -101,7 +134,7 @@ impl Abandonments {
             && !self.lone_fault.is_some_and(|it| it.must_outdate_heir(direct))
         {
             let (peer, fate) = (heir.other(), if needs_death { "dies" } else { "is cut off" });
-            let victim = needs_death.then_some(peer);
+            let victim = needs_death.then_some((peer, LastingFault::Death));
             if let Err(harm) = direct.copy_without_plan().comes_back(victim, Some(heir)) {
                 let text = format!("if {peer} {fate} before it has written alone, {harm}");
                 direct.violated(Property::ComesBack, text);
@@ -115,6 +148,51 @@ impl Abandonments {
 }
 
 impl DirectEngine<'_> {
+    fn has_formed(&self) -> bool {
+        match self.plan.setup.farm {
+            Some(_) => self.service.last.is_some(),
+            None => {
+                self.holds(Condition::InSync)
+                    && self.witness_record().is_some_and(|it| it.generation.is_some())
+            }
+        }
+    }
+
+    fn draw_lasting_fault(&self, chance: Chance) -> Option<(HostId, LastingFault)> {
+        if let Some(host) = self.members().get(chance.below(1, 5) as usize) {
+            return Some((*host, LastingFault::Death));
+        }
+        // Only a checker can notice these faults, and only retries outlast them.
+        let is_handled = !self.application_subjects().is_empty()
+            && self.plan.setup.restart_limit.retry.is_some()
+            && self.roster.is_fixed();
+        let nodes = self.plan.setup.nodes();
+        let host = nodes[chance.below(2, nodes.len() as u64) as usize];
+        let fault = LastingFault::OF_APPLICATION.get(chance.below(3, 5) as usize)?;
+        (is_handled && self.is_live(host)).then_some((host, *fault))
+    }
+
+    fn break_application(&mut self, host: HostId, fault: LastingFault) {
+        let steps: &[CheckStep] = match fault {
+            LastingFault::Death => &[],
+            LastingFault::FailingStarts => {
+                let endless = (ScriptKind::Start, ScriptFault::Fail, u32::MAX);
+                self.machines[host.index()].os.faults.push(endless);
+                &[CheckStep::Breaks]
+            }
+            LastingFault::BrokenApplication => &[CheckStep::Breaks],
+            LastingFault::UnseenDeath => &[CheckStep::Silent, CheckStep::Breaks],
+        };
+        // Nothing could tell a working node that cannot be probed from a dead one.
+        if fault == LastingFault::UnseenDeath {
+            let nodes = self.plan.setup.nodes();
+            nodes.into_iter().for_each(|it| self.application_started(it, ScriptName::StartBoth));
+        }
+        for subject in self.application_subjects() {
+            steps.iter().for_each(|step| _ = self.subject_changes(host, &subject, *step));
+        }
+    }
+
     /// Ends the faults that need no repair. Dead machines, cuts, failed checks, and disks that are
     /// full or broken for good remain.
     fn end_passing_faults(&mut self) {
@@ -135,16 +213,46 @@ impl DirectEngine<'_> {
         }
     }
 
-    fn comes_back(mut self, victim: Option<HostId>, heir: Option<HostId>) -> anyhow::Result<()> {
-        victim.inspect(|host| _ = self.power_fails(*host));
+    fn farm_comes_back(mut self, limit: SimTime) -> anyhow::Result<()> {
+        let mut served_since = self.now;
+        while self.now.since(served_since) < FARM_STEADY {
+            self.service = ServiceMeter::from(self.now);
+            self.advance(self.now + LOOK_PERIOD);
+            if self.service.outage(self.now) < LOOK_PERIOD / 2 {
+                continue;
+            }
+            served_since = self.now;
+            let mut nodes = self.plan.setup.nodes().into_iter();
+            let Some(host) = nodes.find(|it| self.is_fit(*it)) else { return Ok(()) };
+            anyhow::ensure!(
+                self.now < limit,
+                "{host} is healthy, but some clients have no working node: {}",
+                self.cluster_status(),
+            );
+        }
+        Ok(())
+    }
+
+    fn comes_back(
+        mut self,
+        victim: Option<(HostId, LastingFault)>,
+        heir: Option<HostId>,
+    ) -> anyhow::Result<()> {
+        if let Some((host, LastingFault::Death)) = victim {
+            self.power_fails(host);
+        }
         heir.inspect(|host| _ = self.power_returns(*host));
         self.end_passing_faults();
+        victim.inspect(|(host, fault)| self.break_application(*host, *fault));
         let (settled, limit) =
             (self.now + SETTLING + self.plan.setup.timeout * 2, self.now + OUTAGE_MAX);
+        if self.plan.setup.farm.is_some() {
+            return self.farm_comes_back(limit);
+        }
         let last_man = self.plan.setup.mirror_nodes().find(|host| self.is_last_man(*host));
         self.advance(settled);
         loop {
-            self.advance(self.now + Duration::from_secs(2));
+            self.advance(self.now + LOOK_PERIOD);
             let acknowledged = self.oracle().ledger().last_ack();
             if acknowledged.is_some_and(|(at, host)| at >= settled && self.serves_clients(host)) {
                 let loss = (0..self.plan.setup.load.blocks).find_map(|block| self.loss(block));

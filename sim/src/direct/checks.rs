@@ -42,6 +42,8 @@ pub(crate) const HUNG_APPLICATION: &str = "hung application";
 #[derive(Debug, Clone, Default)]
 pub(super) struct CheckedSubjects {
     failing: BTreeSet<String>,
+    /// The failing subjects that no start script repairs.
+    broken: BTreeSet<String>,
     /// The subjects whose state cannot be determined, as if the service manager hung.
     silent: BTreeSet<String>,
     starts: BTreeMap<String, u64>,
@@ -208,8 +210,14 @@ impl DirectEngine<'_> {
         let subjects = &mut self.machines[host.index()].os.subjects;
         let changed = match to {
             CheckStep::Fails => subjects.failing.insert(what.to_owned()),
-            // Use `|` and not `||`, because a subject may be in both sets and must leave both.
-            CheckStep::Works => subjects.failing.remove(what) | subjects.silent.remove(what),
+            // Use `|` and not `||`, because every set must change.
+            CheckStep::Breaks => {
+                subjects.failing.insert(what.to_owned()) | subjects.broken.insert(what.to_owned())
+            }
+            CheckStep::Works => {
+                subjects.broken.remove(what);
+                subjects.failing.remove(what) | subjects.silent.remove(what)
+            }
             CheckStep::Silent => subjects.silent.insert(what.to_owned()),
             CheckStep::Again => {
                 *subjects.starts.entry(what.to_owned()).or_default() += 1;
@@ -238,8 +246,22 @@ impl DirectEngine<'_> {
     pub(super) fn application_started(&mut self, host: HostId, script: ScriptName) {
         if matches!(script, ScriptName::StartPrim | ScriptName::StartSecond | ScriptName::StartBoth)
         {
-            self.repair(host, |class| *class != CheckerClass::Pre);
+            let broken = self.machines[host.index()].os.subjects.broken.clone();
+            let is_outside = |it: &CheckerSettings| it.class == CheckerClass::Pre;
+            self.repair(host, |it| !is_outside(it) && !broken.contains(it.resource.as_str()));
         }
+    }
+
+    /// Returns the subjects through which the checkers see the application.
+    pub(super) fn application_subjects(&self) -> Vec<String> {
+        let watching = self.checkers.iter().filter(|it| it.watches_application());
+        watching.map(|it| it.resource.to_string()).collect()
+    }
+
+    /// Returns whether a start could make the application work on this machine.
+    pub(super) fn can_start(&self, host: HostId) -> bool {
+        let os = &self.machines[host.index()].os;
+        os.subjects.broken.is_empty() && !os.fails_every_start()
     }
 
     /// Returns whether no subject that belongs to the application has failed.
@@ -250,12 +272,12 @@ impl DirectEngine<'_> {
         })
     }
 
-    /// Repairs the failed subjects. The predicate `of` selects them by the `CheckerClass` of their
-    /// checker. A subject without a checker is always repaired.
-    pub(super) fn repair(&mut self, host: HostId, of: impl Fn(&CheckerClass) -> bool) {
+    /// Repairs the failed subjects whose checker the predicate `of` selects. A subject without a
+    /// checker is always repaired.
+    pub(super) fn repair(&mut self, host: HostId, of: impl Fn(&CheckerSettings) -> bool) {
         let own = |name: &&String| {
             let named = |c: &&CheckerSettings| c.resource.as_str() == *name;
-            self.checkers.iter().find(named).is_none_or(|c| of(&c.class))
+            self.checkers.iter().find(named).is_none_or(&of)
         };
         let subjects = &self.machines[host.index()].os.subjects;
         let all = subjects.failing.iter().chain(&subjects.silent);

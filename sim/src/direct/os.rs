@@ -87,7 +87,15 @@ pub(super) struct SimulatedSystem {
     pub(super) further: BTreeMap<ModuleId, FurtherApplication>,
 }
 
+/// A script fault with a count of at least this never ends.
+const ENDLESS_FAULTS: u32 = u32::MAX / 2;
+
 impl SimulatedSystem {
+    pub(super) fn fails_every_start(&self) -> bool {
+        (self.faults.iter())
+            .any(|(kind, _, times)| *kind == ScriptKind::Start && *times >= ENDLESS_FAULTS)
+    }
+
     fn fault_of(&mut self, name: ScriptName) -> Option<ScriptFault> {
         let kind = match name {
             ScriptName::StartPrim | ScriptName::StartBoth => ScriptKind::Start,

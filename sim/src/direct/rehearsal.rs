@@ -11,7 +11,7 @@ use crate::{
     direct::{DirectEngine, service::ServiceMeter},
     expect::{Condition, Property},
     net::HostId,
-    plan::{PlanAction, Policy, RunPlan, Selector},
+    plan::{PlanAction, Policy, RunPlan},
     run::RunOptions,
 };
 
@@ -66,12 +66,8 @@ pub(crate) fn rehearse(
     let outage = is_back.then(|| direct.service.outage(direct.now));
     let nodes = plan.setup.nodes().into_iter();
     let serving = nodes.filter(|host| is_back && direct.serves_clients(*host)).collect();
-    let unable = faults.iter().filter_map(|fault| match fault {
-        PlanAction::Script { who: Selector::Host(host), times: u32::MAX, .. } => Some(*host),
-        _ => None,
-    });
     let has_witness = plan.setup.farm.is_none() && plan.setup.policy == Policy::Lease;
-    let cause = (has_witness && !is_back).then(|| direct.outage_cause(&Vec::from_iter(unable)));
+    let cause = (has_witness && !is_back).then(|| direct.outage_cause());
     direct.end_faults();
     let recovers = direct.wait(times.limit, DirectEngine::is_whole);
     Some(Rehearsed { serving, outage, cause, violated: direct.finish().violated(), recovers })

@@ -46,10 +46,9 @@ pub enum OutageCause {
 }
 
 impl DirectEngine<'_> {
-    /// Explains a lasting outage. The application cannot start on the nodes `unable`.
-    pub(super) fn outage_cause(&self, unable: &[HostId]) -> OutageCause {
-        let fit =
-            HostId::DATA.into_iter().filter(|it| self.could_serve(*it) && !unable.contains(it));
+    /// Explains a lasting outage.
+    pub(super) fn outage_cause(&self) -> OutageCause {
+        let fit = HostId::DATA.into_iter().filter(|it| self.could_serve(*it));
         match fit.map(|host| self.unavoidable_wait(host)).collect::<Option<Vec<_>>>().as_deref() {
             None => OutageCause::Avoidable,
             Some([]) => OutageCause::NoFitNode,
@@ -70,12 +69,13 @@ impl DirectEngine<'_> {
         self.is_fit(host) && self.has_all_data(host)
     }
 
-    /// Returns whether a fit node could get all data from a peer that only a checker holds back.
+    /// Returns whether a fit node could get all data from a peer that only a checker or its
+    /// application holds back.
     pub(super) fn could_catch_up(&self, host: HostId) -> bool {
         self.is_fit(host)
             && self.roster.peer_of(host).is_some_and(|peer| {
                 self.is_sound(peer)
-                    && !self.has_prerequisites(peer)
+                    && !(self.has_prerequisites(peer) && self.can_start(peer))
                     && self.net.connects(LinkProtocol::Tcp, host, peer)
                     && self.has_all_data(peer)
             })
@@ -85,6 +85,7 @@ impl DirectEngine<'_> {
         self.is_sound(host)
             && self.net.connects(LinkProtocol::Tcp, HostId::C, host)
             && self.has_prerequisites(host)
+            && self.can_start(host)
     }
 
     /// Returns whether the nodes' settings differ, and this node does not have the only current

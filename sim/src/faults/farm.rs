@@ -18,6 +18,8 @@ use crate::{
     time::{SimTime, micros},
 };
 
+pub(super) mod unattended;
+
 /// The earliest time of the first fault. The farm has formed by then.
 const FIRST_FAULT_US: u64 = 15_000_000;
 

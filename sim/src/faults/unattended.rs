@@ -23,18 +23,20 @@ use crate::{
         CheckStep, ClusterSetup, DiskStep, PlanAction, PlanStep, RunPlan, ScriptFault, ScriptKind,
         Selector, When,
     },
-    scenario::{ends_of, pair_steps},
+    scenario::pair_steps,
     time::{SimTime, micros},
 };
 
 /// The `maxloop_retry` of the shipped modules.
-const FIRST_PAUSE: Duration = Duration::from_secs(5);
+pub(super) const FIRST_PAUSE: Duration = Duration::from_secs(5);
 /// One in this many plans is a membership change.
 const CHANGE_RARITY: u64 = 8;
+/// Seeds with this remainder modulo 16 have a farm instead of a mirror.
+const FARMS: u64 = 7;
 /// A plan whose seed is a multiple of this ends with a checker that cannot probe.
 const UNPROBED_RARITY: u64 = 12;
-const PROCESS: &str = "app";
-const ROUTER: &str = "router";
+pub(super) const PROCESS: &str = "app";
+pub(super) const ROUTER: &str = "router";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum SiteTrouble {
@@ -65,6 +67,9 @@ pub(super) fn plan(seed: u64) -> RunPlan {
         Blackout, BusySwitchover, ClientsAway, Crashes, Handicap, IdleLoss, RouterAway, StartsFail,
         Switchover,
     };
+    if seed % 16 == FARMS {
+        return super::farm::unattended::plan(seed);
+    }
     let mut draw = DrawSequence { chance: Chance::new(seed, DrawPurpose::Plan, 10), number: 0 };
     let setup = setup(&mut draw);
     if seed.is_multiple_of(CHANGE_RARITY) {
@@ -105,20 +110,24 @@ pub(super) fn plan(seed: u64) -> RunPlan {
         over = add(SiteTrouble::OtherSettings, over, &mut draw, &mut steps);
     }
     super::finish(over, &setup, &mut steps);
-    // The pause doubles, so it is never much longer than the faults have lasted.
-    let pause = Duration::from_micros(over - FIRST_FAULT_US) * 2;
+    allow_for_pause(Duration::from_micros(over - FIRST_FAULT_US), &mut steps);
+    super::whole(format!("unattended {seed}"), setup, steps)
+}
+
+/// Extends the last expectation by the pause before a retry. That pause doubles, so it is never
+/// much longer than the faults have `lasted`.
+pub(super) fn allow_for_pause(lasted: Duration, steps: &mut [PlanStep]) {
     if let Some(PlanAction::Expect { within, .. }) = (steps.iter_mut().rev())
         .map(|step| &mut step.action)
         .find(|action| matches!(action, PlanAction::Expect { .. }))
     {
-        *within += pause;
+        *within += lasted * 2;
     }
-    RunPlan { ends: ends_of(&steps), ..super::whole(format!("unattended {seed}"), setup, steps) }
 }
 
 fn setup(draw: &mut DrawSequence) -> ClusterSetup {
-    let mut setup =
-        ClusterSetup { unattended: true, failover: true, checks: checks(), ..super::setup(draw) };
+    let checks = checks(CheckerClass::Prim);
+    let mut setup = ClusterSetup { unattended: true, failover: true, checks, ..super::setup(draw) };
     setup.load.every = Duration::from_millis(draw.pick(&[100, 300]));
     setup.restart_limit.on_start_failure = StartFailure::Stop;
     setup.restart_limit.retry = Some(FIRST_PAUSE);
@@ -128,13 +137,13 @@ fn setup(draw: &mut DrawSequence) -> ClusterSetup {
     setup
 }
 
-fn checks() -> ChecksConfig {
+pub(super) fn checks(class: CheckerClass) -> ChecksConfig {
     let process = ProcConfig {
         name: PROCESS.to_owned(),
         service: false,
         name_regex: None,
         arg_regex: None,
-        class: CheckerClass::Prim,
+        class,
         action: ProcessAction::Restart,
         restart_services: None,
         at_least: Some(1),

@@ -174,11 +174,12 @@ impl RawRestartLimit {
 }
 
 /// The names of the changes that a `check` step can make.
-pub(super) const CHANGES: [(&str, CheckStep); 4] = [
+pub(super) const CHANGES: [(&str, CheckStep); 5] = [
     ("fails", CheckStep::Fails),
     ("works", CheckStep::Works),
     ("again", CheckStep::Again),
     ("silent", CheckStep::Silent),
+    ("breaks", CheckStep::Breaks),
 ];
 
 /// Fails if `action` changes the subject of a checker that the scenario does not define.
