@@ -332,9 +332,13 @@ impl Mirror {
     }
 
     /// Returns whether the application did not start or did not last when this node last tried.
+    pub(super) fn has_failure_on_record(&self) -> bool {
+        self.takeover_failure != Default::default() || self.is_on_probation
+    }
+
+    /// Returns whether such a failure still keeps the application away from this node.
     pub(super) fn has_failed_takeover(&self) -> bool {
-        self.takeover_failure != Default::default()
-            || self.is_on_probation && !self.second_chance.is_offered()
+        self.has_failure_on_record() && !self.second_chance.is_offered()
     }
 
     fn peer_is_started(&self) -> bool {

@@ -78,6 +78,7 @@ impl Mirror {
             _ => {}
         }
         self.weigh_second_chance(now);
+        self.yield_if_repair_hangs(now, out);
         self.move_if_handicapped(now, out);
         if let Some(claim) = self.peer.early.take() {
             self.claimed(now, &claim, out);

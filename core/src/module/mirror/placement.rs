@@ -15,7 +15,12 @@ use crate::{
     event::{Actor, Cause, EventKind, ModuleAction},
     ids::NodeId,
     machine::Out,
-    module::{procedure::StopGoal, runner::ModuleKind},
+    module::{
+        procedure::StopGoal,
+        runner::ModuleKind,
+        script,
+        sequence::{ProcedureStep, RunningProcedure},
+    },
     status::{ClientSilence, Phase, State},
     time::Instant,
     wire::message::{
@@ -30,12 +35,20 @@ pub(super) const HANDICAP_DELAY: Duration = Duration::from_secs(15);
 /// The same, if the secondary may be unable to start the application. Only a try can tell.
 pub(super) const DOUBTFUL_DELAY: Duration = Duration::from_mins(5);
 
+/// A primary that serves no client tries such a secondary sooner. This pause doubles with each try,
+/// up to [`DOUBTFUL_DELAY`].
+pub(super) const FIRST_GRAVE_DELAY: Duration = Duration::from_secs(30);
+
+/// How long the stop scripts of a repair may keep a fit secondary waiting. The shipped scripts stop
+/// a failed application within a minute.
+const REPAIR_STOP_LIMIT: Duration = Duration::from_secs(90);
+
 /// The pause before a [`SecondChance`] grows by this factor with each try, up to the maximum.
 const CHANCE_PAUSE_GROWTH: u32 = 4;
 const CHANCE_PAUSE_MAX: Duration = Duration::from_hours(24);
 
-/// A node on probation may have been repaired, so it is tried if the primary keeps failing too.
-/// The tries quickly become rare, because two nodes that are equally bad must not flap.
+/// A node whose start has failed may have been repaired, so it is tried if the primary keeps
+/// failing too. The tries quickly become rare, because two equally bad nodes must not flap.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(super) struct SecondChance {
     stage: ChanceStage,
@@ -145,8 +158,12 @@ impl Mirror {
 
     /// Describes a handicap that is bad enough to try a peer on which a start has failed.
     fn grave_handicap(&self) -> Option<String> {
-        let is_grave = self.clients.seems_cut_off() || self.storage.lack_of_room().is_some();
-        self.handicap_beside(self.summary()?.fitness.filter(|_| is_grave && self.settings.retries)?)
+        let is_tried = self.is_gravely_handicapped() && self.settings.retries;
+        self.handicap_beside(self.summary()?.fitness.filter(|_| is_tried)?)
+    }
+
+    fn is_gravely_handicapped(&self) -> bool {
+        self.clients.seems_cut_off() || self.storage.lack_of_room().is_some()
     }
 
     fn handicap_beside(&self, peer: ServingFitness) -> Option<String> {
@@ -193,9 +210,10 @@ impl Mirror {
     pub(super) fn weigh_second_chance(&mut self, now: Instant) {
         use ChanceStage::{DueAt, Offered, Unused};
         let peer = self.summary().and_then(|it| it.fitness).map(|it| it.start);
+        let has_failed = self.has_failure_on_record();
         let chance = &mut self.second_chance;
         chance.stage = match chance.stage {
-            _ if !self.is_on_probation => return *chance = SecondChance::FIRST,
+            _ if !has_failed => return *chance = SecondChance::FIRST,
             Offered if self.application => {
                 chance.pause = CHANCE_PAUSE_MAX.min(chance.pause * CHANCE_PAUSE_GROWTH);
                 Unused
@@ -206,6 +224,40 @@ impl Mirror {
             Unused => DueAt(now + chance.pause),
             unchanged => unchanged,
         };
+    }
+
+    /// Leaves the application to a fit secondary if the stop scripts of a repair hang, as they do
+    /// beside a hung service manager. The peer's heartbeats cause regular calls.
+    pub(super) fn yield_if_repair_hangs(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
+        let goal = match (&self.mode, &self.stop_goal) {
+            (MirrorMode::Restarting { link: SecondaryProgress::InSync }, _) => StopGoal::Yield,
+            (MirrorMode::Stopping { parting: Some(it), .. }, Some(goal))
+                if it.link == SecondaryProgress::InSync =>
+            {
+                goal.clone()
+            }
+            _ => return self.repair_since = None,
+        };
+        let step = self.runner.sequence.as_ref().and_then(RunningProcedure::current);
+        let Some(ProcedureStep::Script(name) | ProcedureStep::Force(name)) = step else {
+            return;
+        };
+        let peer = self.summary().filter(|it| it.failover).and_then(|it| it.fitness);
+        if script::is_stop(*name)
+            && self.repair_since.is_some_and(|since| now >= since + REPAIR_STOP_LIMIT)
+            && self.settings.retries
+            && self.settings.failover
+            && peer.is_some_and(|it| it.has_room)
+        {
+            let text = format!(
+                "{} has not ended {} s after the application failed: leaving it to {}",
+                name.file_name(),
+                REPAIR_STOP_LIMIT.as_secs(),
+                self.settings.peer_name
+            );
+            self.notify(EventKind::Warning(text), out);
+            self.fence_to(now, goal, out);
+        }
     }
 
     /// Starts a switchover if a handicap has lasted. The peer's heartbeats cause regular calls.
@@ -221,13 +273,20 @@ impl Mirror {
         let may_move =
             is_peer_ready && self.settings.failover && self.summary().is_some_and(|it| it.failover);
         let sure = self.handicap().filter(|_| may_move || self.is_about_to_yield());
-        let delay = if sure.is_some() { HANDICAP_DELAY } else { DOUBTFUL_DELAY };
+        if may_move && !self.is_gravely_handicapped() {
+            self.grave_delay = FIRST_GRAVE_DELAY;
+        }
+        let is_doubtful = sure.is_none();
+        let delay = if is_doubtful { self.grave_delay } else { HANDICAP_DELAY };
         let Some(handicap) = sure.or_else(|| self.grave_handicap().filter(|_| may_move)) else {
             self.handicapped_since = None;
             return;
         };
         if now >= *self.handicapped_since.get_or_insert(now) + delay {
             let by = comparison(handicap);
+            if is_doubtful {
+                self.grave_delay = DOUBTFUL_DELAY.min(delay * 2);
+            }
             if may_move && !self.peer.flow_is_down {
                 return self.hand_over(now, by, out);
             }

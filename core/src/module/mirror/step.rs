@@ -65,6 +65,9 @@ impl ModuleKind for Mirror {
         by: Actor,
         out: &mut Out<MirrorAction>,
     ) {
+        if !self.busy() {
+            self.repair_since = matches!(by, Actor::Detected(_) | Actor::MaxLoop(_)).then_some(now);
+        }
         self.obey(now, command, by, out);
     }
 
