@@ -436,6 +436,18 @@ fn an_early_death_is_remembered_until_a_start_on_that_node_has_lasted() {
 }
 
 #[test]
+fn a_node_that_has_given_up_a_crash_loop_does_not_protect() {
+    for (run, expected) in [("30s", Protection::Unprotected), ("90s", Protection::Protected)] {
+        let mut pair = watched_pair("process");
+        let crash = format!("after = '{run}', check = 'a', of = 'proc.app', do = 'fails'\n");
+        pair.play(&crash.repeat(4));
+        pair.play("after = '30s', expect = 'b PRIM Ready, a SECOND Ready', within = '60s'");
+        pair.run_ms(30_000);
+        assert_eq!(verdict(&pair, &[A, B]).protection, expected, "{run}");
+    }
+}
+
+#[test]
 fn a_failed_drill_outlives_a_reboot_and_a_start_that_is_shorter_than_a_drill() {
     let mut pair = watched_pair("process");
     report_failed_drill(&mut pair, B);

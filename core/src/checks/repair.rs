@@ -33,6 +33,10 @@ const HANDLER_LIMIT: Duration = Duration::from_mins(10);
 /// repairs in quick succession, the program counts as failed.
 const HANDLER_TRIES: u32 = 3;
 
+/// A node is in a crash loop if the failure that exceeds the restart limit comes this soon after a
+/// start.
+const CRASH_LOOP_RUN: Duration = Duration::from_mins(1);
+
 /// Counts the successful runs of a repair program in quick succession.
 #[derive(Debug, Clone, Copy, serde::Serialize, serde::Deserialize)]
 pub(super) struct RepeatedRepairs {
@@ -114,6 +118,12 @@ impl Checks {
             && self.checkers.iter().any(|it| it.has_started_in_vain(now));
         if is_start_in_vain {
             self.begin_probation(FIRST_MOMENTS);
+        }
+        let is_crash_loop = verdict == RestartLimitOutcome::Exhausted
+            && self.classes.prim
+            && self.restart_limit.has_had_role_for(now).is_some_and(|it| it < CRASH_LOOP_RUN);
+        if let Some(span) = self.proof_time().filter(|_| is_crash_loop) {
+            self.begin_probation(span);
         }
         let has_never_worked = is_start_in_vain
             && self.start == StartProgress::Pending

@@ -195,6 +195,11 @@ impl RestartLimit {
         self.ended_by.take_if(|_| stage == RetryStage::HasRole);
     }
 
+    /// Returns for how long the module has had its role without a restart.
+    pub fn has_had_role_for(&self, now: Instant) -> Option<Duration> {
+        (self.stage == RetryStage::HasRole).then(|| now.since(self.stage_since))
+    }
+
     /// Returns whether an automatic start is due. If so, the count is reset and the next delay is
     /// doubled.
     pub fn retry(&mut self, now: Instant) -> bool {
