@@ -12,7 +12,7 @@ use havre_runtime::{
     api::{
         client::{AdminClient, ClientError},
         command::word_of,
-        sequence::{self, back, is_awaited},
+        sequence::{self, back, command_in_turn, is_awaited},
     },
     terminal::{self, print},
 };
@@ -122,6 +122,13 @@ pub(super) fn give(
         if let (Some(node), true) = (&place.target.node, targets.len() > 1) {
             print(&format!("-- {node}\n"))?;
         }
+        let count = |all: &[ModuleOnNode]| all.iter().filter(|it| it.module.name == *name).count();
+        let (turn, count) = (count(&places[..at]), count(&places));
+        let left = || format!("any further nodes of {name} were left as they are");
+        let own_command = with_client(&place.target, async |client| {
+            command_in_turn(&client, command, &place.module, count).await
+        })
+        .with_context(left)?;
         let given = with_client(&place.target, async |client| {
             // If a farm is still stopping, wait until it has stopped, because it would refuse the
             // start. A mirror would queue the start instead.
@@ -130,17 +137,14 @@ pub(super) fn give(
                     tokio::time::sleep(POLL).await;
                 }
             }
-            client.give(name, command, args.identity.as_deref()).await?;
-            under_way(command, name)
+            client.give(name, own_command, args.identity.as_deref()).await?;
+            under_way(own_command, name)
         });
-        let count = |all: &[ModuleOnNode]| all.iter().filter(|it| it.module.name == *name).count();
         match given {
             Err(error) => failed(&place.target, &error),
-            Ok(()) if is_awaited(command, &place.module, count(&places[..at]), count(&places)) => {
+            Ok(()) if is_awaited(command, &place.module, turn, count) => {
                 with_client(&place.target, async |client| back(&client, &place.module).await)
-                    .with_context(|| {
-                        format!("any further nodes of {name} were left as they are")
-                    })?;
+                    .with_context(left)?;
                 restarted.push(place);
             }
             Ok(()) => {}

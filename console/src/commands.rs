@@ -60,7 +60,13 @@ pub(crate) async fn give(
         let client = console.client(&node).on_behalf(&caller.0);
         let mut error = match &halt {
             Some(why) => Some(format!("skipped: {why}")),
-            None => client.give(module, command, None).await.err().map(|error| error.to_string()),
+            None => match sequence::command_in_turn(&client, command, &status, count).await {
+                Ok(own) => client.give(module, own, None).await.err().map(|it| it.to_string()),
+                Err(why) => {
+                    halt = Some(format!("{node}: {why}"));
+                    Some(why.to_string())
+                }
+            },
         };
         if error.is_none() && sequence::is_awaited(command, &status, at, count) {
             error = sequence::back(&client, &status).await.err().map(|why| why.to_string());

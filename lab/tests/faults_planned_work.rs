@@ -214,20 +214,21 @@ fn a_secondary_is_not_evacuated_while_the_state_of_the_application_is_unknown() 
 
 /// Returns a farm whose probe fails while the file `dead` exists. The file `dying` lets it pass
 /// once more. A restart creates the file `sequel`.
-fn checked_farm(sequel: &str) -> OperatedCluster {
+fn checked_farm(sequel: &str, service: &str) -> OperatedCluster {
     need::root();
     let mut site = OperatedCluster::build(|place| {
         let scripts = [
-            ("start_both", "#!/bin/sh\n"),
+            ("start_both", "#!/bin/sh\n! [ -e \"$SAFEVAR/unstartable\" ]\n"),
             ("stop_both", &format!("#!/bin/sh\ntouch \"$SAFEVAR/{sequel}\"\n")),
             ("probe", "#!/bin/sh\ncd \"$SAFEVAR\"\n[ -e dead ] && exit 1\nmv dying dead || true\n"),
         ];
         let mut module = mirror(&place.join("data/files"), &scripts);
         module.name = "web".into();
-        module.userconfig = r#"<safe><service mode="farm"><farm><lan name="net0"/></farm><user/>
+        module.userconfig = format!(
+            r#"<safe><service mode="farm" {service}><farm><lan name="net0"/></farm><user/>
             <check><custom ident="app" when="both" exec="probe" action="restart" interval="1"/>
             </check><failover period="200" handle_time="500"/></service></safe>"#
-            .into();
+        );
         two_nodes(&place.join("data"), vec![module])
     });
     for node in [0, 1] {
@@ -240,15 +241,25 @@ fn checked_farm(sequel: &str) -> OperatedCluster {
 
 #[test]
 fn a_rolling_restart_ends_at_the_node_on_which_the_application_does_not_last() {
-    let site = checked_farm("dying");
+    let site = checked_farm("dying", "");
     let output = site.refused(0, "-H node1,node2 restart -m web");
     assert!(output.contains("no checker has seen web keep working there"), "{output}");
     assert_eq!(site.status(1, "web").starts, 1);
 }
 
 #[test]
+fn a_repeated_rolling_restart_begins_again_at_the_node_that_has_failed() {
+    let site = checked_farm("unstartable", r#"onstartfailure="stop" maxloop_retry="60s""#);
+    for _ in 0..2 {
+        site.refused(0, "-H node1,node2 restart -m web");
+        let status = site.status(1, "web");
+        assert_eq!((status.state, status.starts), (State::Up, 1));
+    }
+}
+
+#[test]
 fn the_evacuation_of_a_farm_node_waits_for_a_new_probe_on_the_other_node() {
-    let site = checked_farm("dying");
+    let site = checked_farm("dying", "");
     fs::write(site.cluster.state_dir(0).join("dying"), "").expect("writes");
     site.refused(1, "evacuate");
     let status = site.status(1, "web");
@@ -257,7 +268,7 @@ fn the_evacuation_of_a_farm_node_waits_for_a_new_probe_on_the_other_node() {
 
 #[test]
 fn a_rolling_restart_fails_if_the_first_node_fails_while_the_last_one_restarts() {
-    let site = checked_farm("restarted");
+    let site = checked_farm("restarted", "");
     let mut restart = site.spawn(0, "-H node1,node2 restart -m web");
     let mut lines = BufReader::new(restart.stdout.take().expect("a pipe")).lines();
     assert!(lines.any(|it| it.expect("text") == "-- node2"));

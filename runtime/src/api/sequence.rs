@@ -39,6 +39,28 @@ pub fn is_awaited(command: ModuleCommand, module: &ModuleStatus, at: usize, coun
     one_by_one(command, module) && (at + 1 < count || count > 1 && is_checked)
 }
 
+/// Returns the command for one of `count` nodes, when its turn has come.
+///
+/// A rolling restart must not pass over a farm's node on which the application has failed, because
+/// the cause may be a deployment that the working nodes would load too. That node is started
+/// instead, and a start that is in progress there is awaited.
+pub async fn command_in_turn(
+    client: &AdminClient,
+    command: ModuleCommand,
+    module: &ModuleStatus,
+    count: usize,
+) -> Result<ModuleCommand> {
+    if count < 2 || module.farm.is_none() || !one_by_one(command, module) {
+        return Ok(command);
+    }
+    let now = client.module_status(&module.name).await?;
+    if now.phase == Phase::Transient {
+        back(client, &now).await?;
+    }
+    let awaits_retry = now.state == State::Stop && !now.stays_stopped();
+    Ok(if awaits_retry { ModuleCommand::Start } else { command })
+}
+
 /// Sorts `places` into the order in which they receive the command. Each place is one module on one
 /// node.
 pub fn sorted<T>(
