@@ -19,6 +19,8 @@ const GET_LINK: u16 = 18;
 const NEW_ADDRESS: u16 = 20;
 const DELETE_ADDRESS: u16 = 21;
 const GET_ADDRESS: u16 = 22;
+const NEW_ROUTE: u16 = 24;
+const GET_ROUTE: u16 = 26;
 const NEW_NEIGHBOUR: u16 = 28;
 const DELETE_NEIGHBOUR: u16 = 29;
 const GET_NEIGHBOUR: u16 = 30;
@@ -29,6 +31,7 @@ const LINK_INFO: u16 = 18;
 const INFO_KIND: u16 = 1;
 const LINK_XDP: u16 = 43;
 const XDP_ATTACHED: u16 = 2;
+const ROUTE_GATEWAY: u16 = 5;
 const NEIGHBOUR_ADDRESS: u16 = 1;
 const NEIGHBOUR_MAC: u16 = 2;
 /// Marks an entry as belonging to the interface itself rather than to its bridge (`NTF_SELF`).
@@ -134,6 +137,16 @@ pub fn addresses(netlink: &mut Netlink) -> io::Result<Vec<InterfaceAddress>> {
 pub fn neighbours(netlink: &mut Netlink) -> io::Result<Vec<LinkNeighbour>> {
     netlink.dump(GET_NEIGHBOUR, &NetlinkBody::new(&[0; 12]), |kind, body| {
         (kind == NEW_NEIGHBOUR).then(|| parse_neighbour(body)).flatten()
+    })
+}
+
+/// Returns the gateways of the kernel's IPv4 routes.
+pub fn gateways(netlink: &mut Netlink) -> io::Result<Vec<IpAddr>> {
+    let mut request = [0; 12];
+    request[0] = libc::AF_INET as u8;
+    netlink.dump(GET_ROUTE, &NetlinkBody::new(&request), |kind, body| {
+        let mut all = attributes(body.get(12..).filter(|_| kind == NEW_ROUTE)?);
+        ip_of(all.find(|(kind, _)| *kind == ROUTE_GATEWAY)?.1)
     })
 }
 

@@ -2,7 +2,7 @@
 //! because firewalls do not block that.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     io,
     net::{IpAddr, Ipv4Addr},
     sync::{Mutex, PoisonError},
@@ -34,6 +34,9 @@ struct ProbedNetwork {
     /// The Ethernet addresses of the hosts that are not members. A reply from another address does
     /// not count, because a port in the wrong VLAN may lead to another machine with the same IP.
     known: BTreeMap<IpAddr, [u8; 6]>,
+    /// The hosts whose requests were overheard since a member last replied. A node that has had no
+    /// clients yet knows no other host.
+    overheard: BTreeSet<IpAddr>,
 }
 
 /// The networks, by this node's address on each.
@@ -61,10 +64,17 @@ pub(super) fn probe(virtual_ips: &[IpAddr], members: &[IpAddr]) -> io::Result<Fi
             let listed = listed.filter(|it| is_other(&it.addr) && !members.contains(&it.addr));
             let listed = BTreeMap::from_iter(listed.map(|it| (it.addr, it.mac)));
             network.learn(&listed);
-            hosts.extend(network.known.keys());
+            network.overheard.retain(is_other);
+            let gateways = interface::gateways(&mut netlink)?.into_iter().filter(is_other);
+            let others = gateways.chain(network.known.keys().chain(&network.overheard).copied());
+            hosts.extend(BTreeSet::from_iter(others.filter(|it| !members.contains(it))));
             let replier = if nic.running { network.ask(nic, own_ip, &hosts)? } else { None };
             if replier.is_some_and(|it| members.contains(&it)) {
+                if network.last.is_some_and(|(_, replied)| !replied) {
+                    refresh_neighbours(nic, own_ip, listed.keys())?;
+                }
                 network.known = listed;
+                network.overheard.clear();
             }
             let replies = replier.is_some();
             network.last = Some((Instant::now(), replies));
@@ -75,6 +85,31 @@ pub(super) fn probe(virtual_ips: &[IpAddr], members: &[IpAddr]) -> io::Result<Fi
         finding = Finding::Up;
     }
     Ok(finding)
+}
+
+/// Asks hosts for their Ethernet addresses, so that the kernel corrects the entries that it has
+/// learnt in a wrong VLAN.
+fn refresh_neighbours<'a>(
+    nic: &Interface,
+    own_ip: Ipv4Addr,
+    hosts: impl Iterator<Item = &'a IpAddr>,
+) -> io::Result<()> {
+    let mac = nic.mac.ok_or(io::ErrorKind::Unsupported)?;
+    let socket = PacketSocket::open(nic.index, ETHERTYPE_ARP)?;
+    request(&socket, (mac, own_ip), hosts.take(HOSTS_MAX));
+    Ok(())
+}
+
+fn request<'a>(
+    socket: &PacketSocket,
+    (mac, own_ip): ([u8; 6], Ipv4Addr),
+    hosts: impl Iterator<Item = &'a IpAddr>,
+) {
+    for host in hosts {
+        let IpAddr::V4(host) = host else { continue };
+        // A card that hangs refuses frames when its queue is full.
+        let _ = socket.send(&arp::request(mac, own_ip, *host));
+    }
 }
 
 impl ProbedNetwork {
@@ -96,11 +131,7 @@ impl ProbedNetwork {
         let mac = nic.mac.ok_or(io::ErrorKind::Unsupported)?;
         let socket = PacketSocket::open(nic.index, ETHERTYPE_ARP)?;
         for (first, count) in [(0, 1), (self.first % hosts.len(), HOSTS_MAX.min(hosts.len()))] {
-            for host in hosts.iter().cycle().skip(first).take(count) {
-                let IpAddr::V4(host) = host else { continue };
-                // A card that hangs refuses frames when its queue is full.
-                let _ = socket.send(&arp::request(mac, own_ip, *host));
-            }
+            request(&socket, (mac, own_ip), hosts.iter().cycle().skip(first).take(count));
             let (end, mut buffer) = (Instant::now() + REPLY_LIMIT, [0; 64]);
             // The second limit ends a flood, in which a frame is always waiting.
             while let Some(frame) = socket.receive(&mut buffer, end)?
@@ -111,9 +142,84 @@ impl ProbedNetwork {
                 {
                     return Ok(Some(host.into()));
                 }
+                let requester = arp::requester(frame).filter(|_| self.overheard.len() < HOSTS_MAX);
+                self.overheard.extend(requester.map(IpAddr::from));
             }
         }
         self.first = self.first.wrapping_add(HOSTS_MAX);
         Ok(None)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{
+        process::Command,
+        sync::atomic::{AtomicBool, Ordering},
+    };
+
+    use havre_harness::need;
+    use rustix::thread::UnshareFlags;
+
+    use super::*;
+    use crate::process::namespace;
+
+    const FAR_MAC: [u8; 6] = [2, 0, 0, 0, 0, 9];
+
+    /// Plays a host that replies to requests. If `asks`, it also keeps asking for the virtual IP.
+    fn play_host(socket: &PacketSocket, [_, _, vip, ip]: [Ipv4Addr; 4], asks: bool) {
+        if asks {
+            socket.send(&arp::request(FAR_MAC, ip, vip)).expect("the link is up");
+        }
+        let (end, mut buffer) = (Instant::now() + Duration::from_millis(20), [0; 64]);
+        while let Some(frame) = socket.receive(&mut buffer, end).expect("the socket works") {
+            if let Some(asker) = arp::requester(frame).filter(|_| frame[38..42] == ip.octets()) {
+                let mut reply = arp::request(FAR_MAC, ip, asker);
+                reply[21] = 2;
+                reply[32..38].copy_from_slice(&frame[22..28]);
+                socket.send(&reply).expect("the link is up");
+            }
+        }
+    }
+
+    /// Returns whether a node whose only fellow member is silent finds the one host that replies.
+    fn finds_host(network: u8, is_gateway: bool, asks: bool) -> bool {
+        namespace::unshare(UnshareFlags::NEWNET).expect("root may create a network");
+        let all @ [own, peer, vip, host] =
+            [1, 2, 100, 9].map(|it| Ipv4Addr::new(10, 0, network, it));
+        let route =
+            if is_gateway { format!("ip route add default via {host}") } else { ":".into() };
+        let script = format!(
+            "ip link add own type veth peer name far && ip addr add {own}/24 dev own && \
+             ip link set own up && ip link set far up && {route}"
+        );
+        assert!(Command::new("sh").args(["-c", &script]).status().expect("sh runs").success());
+        let mut netlink = Netlink::open(NetlinkFamily::Route).expect("netlink opens");
+        let interfaces = interface::interfaces(&mut netlink).expect("they can be read");
+        let far = interfaces.iter().find(|it| it.name == "far").expect("it was added");
+        let socket = PacketSocket::open(far.index, ETHERTYPE_ARP).expect("root may open it");
+        let is_over = AtomicBool::new(false);
+        std::thread::scope(|scope| {
+            scope.spawn(|| {
+                while !is_over.load(Ordering::Relaxed) {
+                    play_host(&socket, all, asks);
+                }
+            });
+            let is_found = (0..8).any(|_| {
+                NETWORKS.lock().expect("no probe panics").entry(own).or_default().last = None;
+                probe(&[vip.into()], &[own.into(), peer.into()]).is_ok_and(|it| it == Finding::Up)
+            });
+            is_over.store(true, Ordering::Relaxed);
+            is_found
+        })
+    }
+
+    #[test]
+    fn a_node_without_neighbours_asks_its_gateway_and_the_clients_that_it_overhears() {
+        need::root();
+        need::programs(&["ip"]);
+        assert!(!namespace::on_own_thread(|| finds_host(1, false, false)));
+        assert!(namespace::on_own_thread(|| finds_host(2, true, false)));
+        assert!(namespace::on_own_thread(|| finds_host(3, false, true)));
     }
 }
