@@ -1,5 +1,6 @@
 # shellcheck shell=sh
-# Functions for a module's confcheck script, which sources this file. They change nothing.
+# Functions for a module's confcheck script, which sources this file. They change nothing
+# outside the module's working files.
 #
 # A confcheck reports findings (`found`, `warn`), values that must be equal on all nodes (`same`)
 # and errors (`refuse`, `require_*`). It ends by calling `conclude`. Errors are collected in a
@@ -40,6 +41,17 @@ refuse_loss() {
         warn "$risk: a failover may lose confirmed writes"
     else
         refuse "$risk, so a failover would lose confirmed writes: $* (or set ACCEPT_LOSS=yes)"
+    fi
+}
+
+# Warns if only clients on this node can connect, and otherwise notes that for later starts. The
+# arguments are the remedy.
+check_remote_clients() {
+    if is_local_only; then
+        warn "only clients on this node can connect: $*"
+        rm -f "$REMOTE_CLIENTS"
+    elif [ -d "${SAFEUSERVAR:-}" ]; then
+        : >"$REMOTE_CLIENTS"
     fi
 }
 
@@ -128,46 +140,6 @@ require_module_service() {
     found "service $1: $(service_state "$1")"
     require_not_at_boot "$1"
 }
-
-# Prints the attribute $2 of each element $1 in the configuration being checked. Macros are
-# expanded.
-configured() {
-    tr -d '\000' <"${SAFEUSERCONF:-${0%/*}/../conf}/userconfig.xml" |
-        awk -v element="$1" -v wanted="$2" -v q="'" '
-        function attribute(name,    text, done, key) {
-            if (!match($0, "[ \t\r\n]" name "[ \t\r\n]*=[ \t\r\n]*[\"" q "]")) return ""
-            text = substr($0, RSTART + RLENGTH)
-            text = substr(text, 1, index(text, substr($0, RSTART + RLENGTH - 1, 1)) - 1)
-            gsub(/&quot;/, "\"", text); gsub(/&apos;/, q, text)
-            gsub(/&lt;/, "<", text); gsub(/&gt;/, ">", text); gsub(/&amp;/, "\\&", text)
-            while (match(text, /%[A-Za-z0-9_.-]+%/)) {
-                key = substr(text, RSTART + 1, RLENGTH - 2)
-                done = done substr(text, 1, RSTART - 1) (key in macro ? macro[key] : ENVIRON[key])
-                text = substr(text, RSTART + RLENGTH)
-            }
-            return done text
-        }
-        BEGIN { RS = "<" }
-        comment || /^!--/ { comment = !/-->/; next }
-        /^macro[ \t\r\n]/ { value = attribute("value"); macro[attribute("name")] = value }
-        $0 ~ "^" element "[ \t\r\n]" { print attribute(wanted) }'
-}
-
-replicated_directories() {
-    configured replicated dir
-}
-
-# Succeeds if the path $1 is in a replicated directory, after resolving symbolic links. The path
-# need not exist.
-is_replicated() (
-    path=$(realpath -m -- "$1")
-    replicated_directories | {
-        while IFS= read -r directory; do
-            case $path/ in "$(realpath -m -- "$directory")"/*) exit 0 ;; esac
-        done
-        exit 1
-    }
-)
 
 # Refuses the path $2 if it is not replicated. $1 describes the path in the message. The optional $3
 # replaces the default remedy.

@@ -19,6 +19,8 @@ HUNG_LIMIT_S=${HUNG_LIMIT_S:-20}
 # This file exists while the application does not respond to the checker.
 # shellcheck disable=SC2034 # for the scripts
 SILENCE=${SAFEUSERVAR:-/run}/application-is-silent
+# This file exists if the application accepted remote clients when the module was last configured.
+REMOTE_CLIENTS=${SAFEUSERVAR:-/run}/application-accepts-remote-clients
 
 in_order() {
     items_of "${SERVICES:-}"
@@ -137,7 +139,66 @@ starts_at_boot() {
     esac
 }
 
-# A module for a specific application overrides the next two functions in its application.sh.
+# Prints the attribute $2 of each element $1 in the configuration. Macros are expanded.
+configured() {
+    tr -d '\000' <"${SAFEUSERCONF:-${0%/*}/../conf}/userconfig.xml" |
+        awk -v element="$1" -v wanted="$2" -v q="'" '
+        function attribute(name,    text, done, key) {
+            if (!match($0, "[ \t\r\n]" name "[ \t\r\n]*=[ \t\r\n]*[\"" q "]")) return ""
+            text = substr($0, RSTART + RLENGTH)
+            text = substr(text, 1, index(text, substr($0, RSTART + RLENGTH - 1, 1)) - 1)
+            gsub(/&quot;/, "\"", text); gsub(/&apos;/, q, text)
+            gsub(/&lt;/, "<", text); gsub(/&gt;/, ">", text); gsub(/&amp;/, "\\&", text)
+            while (match(text, /%[A-Za-z0-9_.-]+%/)) {
+                key = substr(text, RSTART + 1, RLENGTH - 2)
+                done = done substr(text, 1, RSTART - 1) (key in macro ? macro[key] : ENVIRON[key])
+                text = substr(text, RSTART + RLENGTH)
+            }
+            return done text
+        }
+        BEGIN { RS = "<" }
+        comment || /^!--/ { comment = !/-->/; next }
+        /^macro[ \t\r\n]/ { value = attribute("value"); macro[attribute("name")] = value }
+        $0 ~ "^" element "[ \t\r\n]" { print attribute(wanted) }'
+}
+
+replicated_directories() {
+    configured replicated dir
+}
+
+# Succeeds if the path $1 is in a replicated directory, after resolving symbolic links. The path
+# need not exist.
+is_replicated() (
+    path=$(realpath -m -- "$1")
+    replicated_directories | {
+        while IFS= read -r directory; do
+            case $path/ in "$(realpath -m -- "$directory")"/*) exit 0 ;; esac
+        done
+        exit 1
+    }
+)
+
+# Fails a start if the application's settings have moved its data, $1, out of the replicated
+# directories since the module was configured. The application would serve other data.
+insist_on_replicated() {
+    [ -z "$(replicated_directories 2>/dev/null)" ] || is_replicated "$1" ||
+        fail "this node's settings put the data into $1, which is not replicated: correct them"
+}
+
+# Fails a start if the application's settings have shut its clients out since the module was
+# configured. The checker runs on this node, and would not notice.
+insist_on_remote_clients() {
+    ! [ -e "$REMOTE_CLIENTS" ] || ! is_local_only ||
+        fail "the application would now accept only clients on this node: correct its settings," \
+            "or accept them with: havre module config -m ${SAFEMODULE:-MODULE}"
+}
+
+# A module for a specific application overrides the next three functions in its application.sh.
+
+# Succeeds if the application's settings let it listen only on loopback addresses.
+is_local_only() {
+    false
+}
 
 # Runs before the services start, when this node has the virtual IP and the data. May call `fail`.
 before_start() {

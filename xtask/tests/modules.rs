@@ -190,6 +190,46 @@ fn the_lock_of_a_dead_mysql_is_removed_and_its_other_directories_must_be_replica
 }
 
 #[test]
+fn a_start_fails_if_the_settings_have_moved_the_data_or_shut_the_clients_out() {
+    let server = r#"case $* in *--version) echo "mysqld  Ver 8.4.1" ;;
+        *) echo; echo "--datadir=$DIRECTORY $GIVEN" ;; esac"#;
+    let node = CheckedNode::new(&[("mariadbd", server), ("mariadb-admin", "")]);
+    let start = r#". "${0%/*}/services.sh"; exec 2>&1; before_start; insist_on_remote_clients"#;
+    let files = node.path("");
+    let run = |script, given| {
+        let variables = [("GIVEN", given), ("SERVICES", "absent"), ("SAFEUSERVAR", &*files)];
+        node.refusals("mariadb", script, &variables)
+    };
+    let local = "--bind-address=127.0.0.1";
+    run(WHOLE_CONFCHECK, "");
+    assert_eq!(run(start, ""), "");
+    assert!(run(start, "--datadir=/opt/other").contains("/opt/other, which is not replicated"));
+    assert!(run(start, local).contains("only clients on this node"));
+    run(WHOLE_CONFCHECK, local);
+    assert_eq!(run(start, local), "", "the administrator has accepted the setting");
+}
+
+#[test]
+fn redis_gets_its_append_only_file_back_before_it_starts() {
+    havre_harness::need::programs(&["setpriv"]);
+    let node = CheckedNode::new(&[]);
+    let (conf, reset) = (node.path("redis.conf"), format!("dir {}", node.path("data")));
+    let start = r#". "${0%/*}/services.sh"
+        server_commands() { echo "redis-server $REDIS_CONF"; }
+        before_start"#;
+    let settings_after_start = |accept_loss| {
+        node.write("redis.conf", &reset);
+        node.refusals("redis", start, &[("REDIS_CONF", &conf), ("ACCEPT_LOSS", accept_loss)]);
+        fs::read_to_string(&conf).expect("it was written")
+    };
+    assert_eq!(settings_after_start("no"), reset, "the server would start empty");
+    node.write("data/appendonly.aof", "");
+    assert_eq!(settings_after_start("yes"), reset);
+    let restored = format!("{reset}\nappendonly yes\n\nappendfsync always\n");
+    assert_eq!(settings_after_start("no"), restored);
+}
+
+#[test]
 fn postgresql_is_refused_with_asynchronous_commits() {
     let server = r#"case $2 in '') echo 15.1 ;; "$OFF") echo off ;; *) echo on ;; esac"#;
     let runuser = r#"while [ "$1" != -- ]; do shift; done; shift; exec "$@""#;

@@ -37,6 +37,7 @@
     </check>
     <user starttimeout="900">
       <var name="SERVICES" value="%SERVICES%"/>
+      <var name="VIRTUAL_IP" value="%VIRTUAL_IP%"/>
       <var name="PORT" value="%PORT%"/>
     </user>
   </service>

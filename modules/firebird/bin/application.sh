@@ -24,6 +24,10 @@ setting() {
     printf '%s\n' "${value:-${2:-}}"
 }
 
+is_local_only() {
+    case $(setting RemoteBindAddress) in localhost | 127.* | ::1) ;; *) return 1 ;; esac
+}
+
 # Logs in with an account that does not exist. To reject the login, the server must read its
 # security database. Firebird delays failed logins that are less than 8 s apart, so the checker's
 # interval is longer than that.

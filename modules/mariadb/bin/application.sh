@@ -46,9 +46,14 @@ objection_to_data() {
     fi
 }
 
+is_local_only() {
+    case $(setting bind_address) in *,*) return 1 ;; 127.* | localhost | ::1) ;; *) return 1 ;; esac
+}
+
 # Checks the data again, because the other node may have been upgraded since confcheck ran.
 before_start() {
     look_at_server
+    insist_on_replicated "$DATA"
     objection=$(objection_to_data)
     [ -z "$objection" ] || fail "$objection"
     remove_stale_lock

@@ -41,15 +41,43 @@ look_at_server() {
     DATA=$(setting dir /)
 }
 
+is_local_only() {
+    [ -n "${SETTINGS:-}" ] &&
+        ! setting bind '*' | tr ' ' '\n' | grep -qvE '^-?(127\.|::1$|localhost$)'
+}
+
+has_append_only_file() {
+    [ -e "$DATA/$(setting appenddirname appendonlydir)" ] ||
+        [ -e "$DATA/$(setting appendfilename appendonly.aof)" ]
+}
+
+# Gives the setting $1, whose default is $3, the value $2 again, which confcheck has demanded. A
+# package update may have reset it. The file's owner writes, because the file may be a link.
+restore_setting() {
+    ! setting "$1" "$3" | grep -qix "$2" || return 0
+    say "warning: $1 was $(setting "$1" "$3") in $REDIS_CONF, which loses keys: setting it to $2"
+    owner=$(stat -c %u:%g -- "$REDIS_CONF")
+    printf '\n%s %s\n' "$1" "$2" |
+        setpriv --reuid="${owner%:*}" --regid="${owner#*:}" --keep-groups \
+            tee -a -- "$REDIS_CONF" >/dev/null
+    look_at_server
+    setting "$1" "$3" | grep -qix "$2" || fail "the server would lose keys: set $1 $2 for it"
+}
+
 # Refuses a start that would lose keys. With `appendonly yes` the server loads only its append-only
 # file. If that file is missing, the server starts empty and later overwrites the snapshot. A
 # snapshot without keys is smaller than 97 bytes.
 before_start() {
     look_at_server || return 0
+    insist_on_replicated "$DATA"
+    # With `appendonly no`, the server would load an older snapshot instead of that file.
+    if has_append_only_file && [ "${ACCEPT_LOSS:-no}" != yes ]; then
+        restore_setting appendonly yes no
+        restore_setting appendfsync always everysec
+    fi
     snapshot=$DATA/$(setting dbfilename dump.rdb)
     if setting appendonly | grep -qix yes && [ -n "$(find "$snapshot" -size +96c 2>/dev/null)" ] &&
-        ! [ -e "$DATA/$(setting appenddirname appendonlydir)" ] &&
-        ! [ -e "$DATA/$(setting appendfilename appendonly.aof)" ]; then
+        ! has_append_only_file; then
         fail "the server would forget the keys in $snapshot: start it once with appendonly no," \
             "and run: ${CLIENT##*/} config set appendonly yes; ${CLIENT##*/} config rewrite"
     fi
