@@ -184,7 +184,7 @@ impl DirectEngine<'_> {
             LastingFault::UnseenDeath => &[CheckStep::Silent, CheckStep::Breaks],
         };
         // Nothing could tell a working node that cannot be probed from a dead one.
-        if fault == LastingFault::UnseenDeath {
+        if fault != LastingFault::Death {
             let nodes = self.plan.setup.nodes();
             nodes.into_iter().for_each(|it| self.application_started(it, ScriptName::StartBoth));
         }

@@ -132,7 +132,7 @@ impl Mirror {
     }
 
     fn start_outlook(&self) -> StartOutlook {
-        if self.restarts_in_vain || self.lacks_checker() {
+        if self.restarts_in_vain && !self.second_chance.is_offered() || self.lacks_checker() {
             StartOutlook::Futile
         } else if self.has_failed_takeover() || self.application_obstacle().is_some() {
             StartOutlook::Doubtful
@@ -178,7 +178,10 @@ impl Mirror {
         }
         // A silent network does not show which end has failed. The witness does.
         let is_cut_off = !self.reach.all_links && !self.reach.witness && peer.reaches_witness;
-        let is_peer_cut_off = !self.reach.all_links && self.reach.witness && !peer.reaches_witness;
+        let is_peer_cut_off = !self.reach.all_links
+            && self.reach.witness
+            && !peer.reaches_witness
+            && peer.clients != ClientReach::Replies;
         // For modules that belong together, two nodes with one full disk each are equally bad.
         let is_peer_as_bad =
             is_peer_cut_off || self.need_of_dependents == DependentNeed::RoomOnlyHere;
