@@ -38,12 +38,6 @@ pub fn replier_to(frame: &[u8], own: EthernetAddress) -> Option<(Ipv4Addr, Ether
     target.starts_with(&own).then(|| ((*sender_ip).into(), *sender))
 }
 
-/// Returns the IP address of the host that has sent an ARP request.
-pub fn requester(frame: &[u8]) -> Option<Ipv4Addr> {
-    let sender = frame.get(20..)?.strip_prefix(&REQUEST.to_be_bytes())?;
-    Some((*sender.get(6..)?.first_chunk::<4>()?).into())
-}
-
 /// Builds two gratuitous ARP frames, which announce that `address` is at the Ethernet address
 /// `own`. One is a request and one is a reply, because some switches and old network stacks react
 /// to only one of the two forms.

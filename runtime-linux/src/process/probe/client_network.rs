@@ -34,9 +34,6 @@ struct ProbedNetwork {
     /// The Ethernet addresses of the hosts that are not members. A reply from another address does
     /// not count, because a port in the wrong VLAN may lead to another machine with the same IP.
     known: BTreeMap<IpAddr, [u8; 6]>,
-    /// The hosts whose requests were overheard since a member last replied. A node that has had no
-    /// clients yet knows no other host.
-    overheard: BTreeSet<IpAddr>,
 }
 
 /// The networks, by this node's address on each.
@@ -64,17 +61,21 @@ pub(super) fn probe(virtual_ips: &[IpAddr], members: &[IpAddr]) -> io::Result<Fi
             let listed = listed.filter(|it| is_other(&it.addr) && !members.contains(&it.addr));
             let listed = BTreeMap::from_iter(listed.map(|it| (it.addr, it.mac)));
             network.learn(&listed);
-            network.overheard.retain(is_other);
-            let gateways = interface::gateways(&mut netlink)?.into_iter().filter(is_other);
-            let others = gateways.chain(network.known.keys().chain(&network.overheard).copied());
-            hosts.extend(BTreeSet::from_iter(others.filter(|it| !members.contains(it))));
+            let mut others = BTreeSet::from_iter(interface::gateways(&mut netlink)?);
+            others.retain(is_other);
+            others.extend(network.known.keys());
+            // A node that has had no clients yet may know no host, and must search for one.
+            if others.is_empty() {
+                others
+                    .extend(nearby(own_ip).filter(|it| is_other(it) && !virtual_ips.contains(it)));
+            }
+            hosts.extend(others.into_iter().filter(|it| !members.contains(it)));
             let replier = if nic.running { network.ask(nic, own_ip, &hosts)? } else { None };
             if replier.is_some_and(|it| members.contains(&it)) {
                 if network.last.is_some_and(|(_, replied)| !replied) {
                     refresh_neighbours(nic, own_ip, listed.keys())?;
                 }
-                network.known = listed;
-                network.overheard.clear();
+                (network.known, network.first) = (listed, 0);
             }
             let replies = replier.is_some();
             network.last = Some((Instant::now(), replies));
@@ -85,6 +86,12 @@ pub(super) fn probe(virtual_ips: &[IpAddr], members: &[IpAddr]) -> io::Result<Fi
         finding = Finding::Up;
     }
     Ok(finding)
+}
+
+/// Returns the addresses that differ from `own_ip` only in the last byte.
+fn nearby(own_ip: Ipv4Addr) -> impl Iterator<Item = IpAddr> {
+    let [a, b, c, _] = own_ip.octets();
+    (1..u8::MAX).map(move |last| IpAddr::from([a, b, c, last]))
 }
 
 /// Asks hosts for their Ethernet addresses, so that the kernel corrects the entries that it has
@@ -142,8 +149,6 @@ impl ProbedNetwork {
                 {
                     return Ok(Some(host.into()));
                 }
-                let requester = arp::requester(frame).filter(|_| self.overheard.len() < HOSTS_MAX);
-                self.overheard.extend(requester.map(IpAddr::from));
             }
         }
         self.first = self.first.wrapping_add(HOSTS_MAX);
@@ -166,27 +171,23 @@ mod tests {
 
     const FAR_MAC: [u8; 6] = [2, 0, 0, 0, 0, 9];
 
-    /// Plays a host that replies to requests. If `asks`, it also keeps asking for the virtual IP.
-    fn play_host(socket: &PacketSocket, [_, _, vip, ip]: [Ipv4Addr; 4], asks: bool) {
-        if asks {
-            socket.send(&arp::request(FAR_MAC, ip, vip)).expect("the link is up");
-        }
+    /// Replies to the requests for `ip`, for a moment.
+    fn play_host(socket: &PacketSocket, ip: Ipv4Addr) {
         let (end, mut buffer) = (Instant::now() + Duration::from_millis(20), [0; 64]);
         while let Some(frame) = socket.receive(&mut buffer, end).expect("the socket works") {
-            if let Some(asker) = arp::requester(frame).filter(|_| frame[38..42] == ip.octets()) {
-                let mut reply = arp::request(FAR_MAC, ip, asker);
+            if frame[38..42] == ip.octets() {
+                let mut reply = arp::request(FAR_MAC, ip, ip);
                 reply[21] = 2;
-                reply[32..38].copy_from_slice(&frame[22..28]);
+                reply[32..42].copy_from_slice(&frame[22..32]);
                 socket.send(&reply).expect("the link is up");
             }
         }
     }
 
     /// Returns whether a node whose only fellow member is silent finds the one host that replies.
-    fn finds_host(network: u8, is_gateway: bool, asks: bool) -> bool {
+    fn finds_host(network: u8, host: u8, is_gateway: bool) -> bool {
         namespace::unshare(UnshareFlags::NEWNET).expect("root may create a network");
-        let all @ [own, peer, vip, host] =
-            [1, 2, 100, 9].map(|it| Ipv4Addr::new(10, 0, network, it));
+        let [own, peer, vip, host] = [1, 2, 100, host].map(|it| Ipv4Addr::new(10, 0, network, it));
         let route =
             if is_gateway { format!("ip route add default via {host}") } else { ":".into() };
         let script = format!(
@@ -202,10 +203,10 @@ mod tests {
         std::thread::scope(|scope| {
             scope.spawn(|| {
                 while !is_over.load(Ordering::Relaxed) {
-                    play_host(&socket, all, asks);
+                    play_host(&socket, host);
                 }
             });
-            let is_found = (0..8).any(|_| {
+            let is_found = (0..5).any(|_| {
                 NETWORKS.lock().expect("no probe panics").entry(own).or_default().last = None;
                 probe(&[vip.into()], &[own.into(), peer.into()]).is_ok_and(|it| it == Finding::Up)
             });
@@ -215,11 +216,11 @@ mod tests {
     }
 
     #[test]
-    fn a_node_without_neighbours_asks_its_gateway_and_the_clients_that_it_overhears() {
+    fn a_node_without_neighbours_asks_its_gateway_or_searches_its_network() {
         need::root();
         need::programs(&["ip"]);
-        assert!(!namespace::on_own_thread(|| finds_host(1, false, false)));
-        assert!(namespace::on_own_thread(|| finds_host(2, true, false)));
-        assert!(namespace::on_own_thread(|| finds_host(3, false, true)));
+        assert!(namespace::on_own_thread(|| finds_host(1, 250, true)));
+        assert!(namespace::on_own_thread(|| finds_host(2, 15, false)));
+        assert!(!namespace::on_own_thread(|| finds_host(3, 100, false)), "it is the virtual IP");
     }
 }
