@@ -1,7 +1,7 @@
 //! Kills the services that a module's scripts have started through systemd. Services run as
 //! children of systemd, so killing the scripts' own processes does not reach them.
 
-use std::{fs, path::Path, time::Duration};
+use std::{fs, path::Path, sync::mpsc, thread, time::Duration};
 
 use tracing::warn;
 
@@ -11,6 +11,9 @@ use crate::process::service::systemctl;
 const SYSTEMD: &str = "/run/systemd/system";
 /// How long the service manager may take to accept a command.
 const COMMAND_LIMIT: Duration = Duration::from_secs(2);
+/// After this time, the services are killed without the service manager. With the shipped timeout,
+/// the other node may start the application 625 ms after fencing has begun.
+const HEAD_START: Duration = Duration::from_millis(200);
 /// The mount point of the control groups. Version 2 may be in a subdirectory of it.
 const GROUPS: &str = "/sys/fs/cgroup";
 
@@ -19,6 +22,25 @@ pub(crate) fn kill(services: &[String]) {
     if services.is_empty() || !Path::new(SYSTEMD).exists() {
         return;
     }
+    unless_quick(|| ask_manager(services), || kill_groups(Path::new(GROUPS), services));
+}
+
+/// Runs `job`, and beside it `fallback` if the job takes longer than [`HEAD_START`].
+fn unless_quick(job: impl FnOnce(), fallback: impl FnOnce() + Send) {
+    let (is_done, done) = mpsc::channel();
+    thread::scope(|threads| {
+        // Without a thread, the job's own time limits still apply.
+        let _ = thread::Builder::new().spawn_scoped(threads, move || {
+            if done.recv_timeout(HEAD_START).is_err() {
+                fallback();
+            }
+        });
+        job();
+        let _ = is_done.send(());
+    });
+}
+
+fn ask_manager(services: &[String]) {
     // Stop them first, so that the service manager does not restart them after the kill.
     for verb in [["--no-block", "stop"], ["--signal=SIGKILL", "kill"]] {
         let names = services.iter().map(String::as_str);
@@ -53,6 +75,13 @@ fn kill_groups(place: &Path, services: &[String]) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_kill_does_not_wait_for_a_manager_that_hangs() {
+        let (is_killed, killed) = mpsc::channel();
+        let hang = || killed.recv_timeout(Duration::from_secs(30)).expect("the fallback runs");
+        unless_quick(hang, move || is_killed.send(()).expect("the job waits"));
+    }
 
     #[test]
     fn services_are_killed_without_their_manager_but_not_those_of_containers() {
