@@ -293,12 +293,7 @@ pub struct Mirror {
     relinking: Relinking,
     reach: NetworkReach,
     clients: ReachComparison,
-    /// Since when clients would be better served by the peer.
-    handicapped_since: Option<Instant>,
-    /// How long a grave handicap must last before a secondary is tried on which a start has failed.
-    grave_delay: Duration,
-    /// When the running restart or stop began, if the checks have asked for it.
-    repair_since: Option<Instant>,
+    placement: placement::PlacementTimes,
     /// Set while a primary that has lost its secondary begins no generation, because nothing is
     /// being written. The value is the end of that time.
     idle_until: Option<Instant>,
@@ -378,9 +373,7 @@ impl Mirror {
             relinking: Relinking::None,
             reach: NetworkReach { other_witness, ..NetworkReach::default() },
             clients: ReachComparison::default(),
-            handicapped_since: None,
-            grave_delay: placement::FIRST_GRAVE_DELAY,
-            repair_since: None,
+            placement: placement::PlacementTimes::INITIAL,
             idle_until: None,
             dependency: None,
             need_of_dependents: DependentNeed::Anywhere,

@@ -37,7 +37,7 @@ pub(super) const DOUBTFUL_DELAY: Duration = Duration::from_mins(5);
 
 /// A primary that serves no client tries such a secondary sooner. This pause doubles with each try,
 /// up to [`DOUBTFUL_DELAY`].
-pub(super) const FIRST_GRAVE_DELAY: Duration = Duration::from_secs(30);
+const FIRST_GRAVE_DELAY: Duration = Duration::from_secs(30);
 
 /// How long the stop scripts of a repair may keep a fit secondary waiting. The shipped scripts stop
 /// a failed application within a minute.
@@ -69,6 +69,22 @@ enum ChanceStage {
     Unused,
     DueAt(Instant),
     Offered,
+}
+
+/// The times by which a primary decides when to hand over.
+#[derive(Debug, Clone, Copy, serde::Serialize, serde::Deserialize)]
+pub(super) struct PlacementTimes {
+    /// Since when clients would be better served by the peer.
+    handicapped_since: Option<Instant>,
+    /// How long a grave handicap must last before a secondary is tried on which a start has failed.
+    grave_delay: Duration,
+    /// When the running restart or stop began, if the checks have asked for it.
+    pub(super) repair_since: Option<Instant>,
+}
+
+impl PlacementTimes {
+    pub(super) const INITIAL: Self =
+        Self { handicapped_since: None, grave_delay: FIRST_GRAVE_DELAY, repair_since: None };
 }
 
 /// What this node reaches.
@@ -239,7 +255,7 @@ impl Mirror {
             {
                 goal.clone()
             }
-            _ => return self.repair_since = None,
+            _ => return self.placement.repair_since = None,
         };
         let step = self.runner.sequence.as_ref().and_then(RunningProcedure::current);
         let Some(ProcedureStep::Script(name) | ProcedureStep::Force(name)) = step else {
@@ -247,7 +263,7 @@ impl Mirror {
         };
         let peer = self.summary().filter(|it| it.failover).and_then(|it| it.fitness);
         if script::is_stop(*name)
-            && self.repair_since.is_some_and(|since| now >= since + REPAIR_STOP_LIMIT)
+            && self.placement.repair_since.is_some_and(|since| now >= since + REPAIR_STOP_LIMIT)
             && self.settings.retries
             && self.settings.failover
             && peer.is_some_and(|it| it.has_room)
@@ -277,18 +293,18 @@ impl Mirror {
             is_peer_ready && self.settings.failover && self.summary().is_some_and(|it| it.failover);
         let sure = self.handicap().filter(|_| may_move || self.is_about_to_yield());
         if may_move && !self.is_gravely_handicapped() {
-            self.grave_delay = FIRST_GRAVE_DELAY;
+            self.placement.grave_delay = FIRST_GRAVE_DELAY;
         }
         let is_doubtful = sure.is_none();
-        let delay = if is_doubtful { self.grave_delay } else { HANDICAP_DELAY };
+        let delay = if is_doubtful { self.placement.grave_delay } else { HANDICAP_DELAY };
         let Some(handicap) = sure.or_else(|| self.grave_handicap().filter(|_| may_move)) else {
-            self.handicapped_since = None;
+            self.placement.handicapped_since = None;
             return;
         };
-        if now >= *self.handicapped_since.get_or_insert(now) + delay {
+        if now >= *self.placement.handicapped_since.get_or_insert(now) + delay {
             let by = comparison(handicap);
             if is_doubtful {
-                self.grave_delay = DOUBTFUL_DELAY.min(delay * 2);
+                self.placement.grave_delay = DOUBTFUL_DELAY.min(delay * 2);
             }
             if may_move && !self.peer.flow_is_down {
                 return self.hand_over(now, by, out);

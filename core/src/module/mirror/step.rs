@@ -66,7 +66,8 @@ impl ModuleKind for Mirror {
         out: &mut Out<MirrorAction>,
     ) {
         if !self.busy() {
-            self.repair_since = matches!(by, Actor::Detected(_) | Actor::MaxLoop(_)).then_some(now);
+            self.placement.repair_since =
+                matches!(by, Actor::Detected(_) | Actor::MaxLoop(_)).then_some(now);
         }
         self.obey(now, command, by, out);
     }
