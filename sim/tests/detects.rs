@@ -216,7 +216,7 @@ fn random_plans_find_the_planted_bugs_that_only_leave_the_application_down() {
 }
 
 /// These seeds have a full state disk, a peer that boots beside a last man standing, a primary that
-/// has parted, a dead replication network, the first commit after a failover, and an unseen death
+/// has parted, a dead replication network, the first commit after a failover, and a silent death
 /// beside a secondary that has left a failing application.
 #[test]
 fn the_application_comes_back_after_rare_sequences_of_faults() {

@@ -49,19 +49,19 @@ enum LastingFault {
     /// The application dies, and never appears again although its start script succeeds.
     BrokenApplication,
     /// The application dies for good, and its checkers cannot probe it.
-    UnseenDeath,
+    UnnoticedDeath,
 }
 
 impl LastingFault {
     const OF_APPLICATION: [Self; 3] =
-        [Self::FailingStarts, Self::BrokenApplication, Self::UnseenDeath];
+        [Self::FailingStarts, Self::BrokenApplication, Self::UnnoticedDeath];
 
     fn describe(self, host: HostId) -> String {
         match self {
             Self::Death => format!("{host} dies"),
             Self::FailingStarts => format!("every start fails on {host}"),
             Self::BrokenApplication => format!("the application breaks on {host}"),
-            Self::UnseenDeath => format!("the application and its checkers break on {host}"),
+            Self::UnnoticedDeath => format!("the application and its checkers break on {host}"),
         }
     }
 }
@@ -181,7 +181,7 @@ impl DirectEngine<'_> {
                 &[CheckStep::Breaks]
             }
             LastingFault::BrokenApplication => &[CheckStep::Breaks],
-            LastingFault::UnseenDeath => &[CheckStep::Silent, CheckStep::Breaks],
+            LastingFault::UnnoticedDeath => &[CheckStep::Silent, CheckStep::Breaks],
         };
         // Nothing could tell a working node that cannot be probed from a dead one.
         if fault != LastingFault::Death {
