@@ -19,8 +19,10 @@ HUNG_LIMIT_S=${HUNG_LIMIT_S:-20}
 # This file exists while the application does not respond to the checker.
 # shellcheck disable=SC2034 # for the scripts
 SILENCE=${SAFEUSERVAR:-/run}/application-is-silent
-# This file exists if the application accepted remote clients when the module was last configured.
+# These files hold settings of the application as "NAME VALUE", from when the module was last
+# configured: the addresses that admit remote clients, and the place of the data.
 REMOTE_CLIENTS=${SAFEUSERVAR:-/run}/application-accepts-remote-clients
+DATA_PLACE=${SAFEUSERVAR:-/run}/application-data-place
 
 in_order() {
     items_of "${SERVICES:-}"
@@ -31,21 +33,46 @@ in_reverse() {
 }
 
 with_systemd() {
-    [ -d /run/systemd/system ]
+    [ -d "${SYSTEMD_RUNS:-/run/systemd/system}" ]
 }
 
 asked() {
+    [ -z "$manager_hangs" ] || return 124
     in_time systemctl "$@"
 }
+
+# A checker waits for a hung systemd only once, so that it still has time to probe the application.
+manager_hangs=
+case ${0##*/} in check_*)
+    ! with_systemd || asked show --property=Version >/dev/null 2>&1 || [ $? != 124 ] ||
+        manager_hangs=yes
+    ;;
+esac
 
 # Prints the property $1 of the unit $2.
 unit_property() {
     asked show --property="$1" --value -- "$2" 2>/dev/null
 }
 
-# Prints the ExecStart command of the unit $1, as written in the unit file.
+# Prints the ExecStart command of the unit $1, as written in the unit file. If systemd hangs, prints
+# the command with which the module last started the unit.
 unit_command() {
-    unit_property ExecStart "$1" | sed -n '1s/.* argv\[\]=\([^;]*\) ;.*/\1/p'
+    if [ -n "$manager_hangs" ]; then
+        cat -- "$(command_file "$1")" 2>/dev/null
+    else
+        unit_property ExecStart "$1" | sed -n '1s/.* argv\[\]=\([^;]*\) ;.*/\1/p'
+    fi
+}
+
+command_file() {
+    printf '%s\n' "${SAFEUSERVAR:-/run}/command-of-$1"
+}
+
+# Succeeds if the service $1 has died and systemd has not noticed. systemd removes the control group
+# of a service that has no process left.
+has_died_unnoticed() {
+    set -- "${CONTROL_GROUPS:-/sys/fs/cgroup}" "system.slice/${1%.service}.service/cgroup.events"
+    grep -qsx 'populated 0' "$1/$2" "$1/unified/$2"
 }
 
 # Removes unused alternative names from SERVICES. The arguments are the names that different
@@ -78,6 +105,8 @@ service_start() {
     # systemd refuses to start a unit after several crashes. Reset that count, because Havre has its
     # own restart limit.
     asked reset-failed "$1" 2>/dev/null
+    # The command line may contain a password.
+    (umask 077 && unit_command "$1" >"$(command_file "$1")")
     systemctl start "$1"
 }
 
@@ -178,22 +207,44 @@ is_replicated() (
     }
 )
 
-# Fails a start if the application's settings have moved its data, $1, out of the replicated
-# directories since the module was configured. The application would serve other data.
-insist_on_replicated() {
-    [ -z "$(replicated_directories 2>/dev/null)" ] || is_replicated "$1" ||
-        fail "this node's settings put the data into $1, which is not replicated: correct them"
+# Appends the input to the file $1. The file's owner writes, because the file may be a link.
+append_as_owner() {
+    owner=$(stat -c %u:%g -- "$1") || return
+    setpriv --reuid="${owner%:*}" --regid="${owner#*:}" --keep-groups tee -a -- "$1" >/dev/null
 }
 
-# Fails a start if the application's settings have shut its clients out since the module was
+# Restores the setting in the file $1, which a package update may have reset. $2 is the reason.
+restore_accepted() {
+    [ -s "$1" ] && read -r accepted_name accepted_value <"$1" || return 0
+    ! change_setting "$accepted_name" "$accepted_value" ||
+        say "warning: $2: $accepted_name was set to \"$accepted_value\" again"
+}
+
+# Ensures that the application's data, DATA, are still in a replicated directory. Otherwise the
+# application would serve other data.
+insist_on_replicated() {
+    [ -n "$(replicated_directories 2>/dev/null)" ] && ! is_replicated "$DATA" || return 0
+    objection="this node's settings put the data into $DATA, which is not replicated"
+    restore_accepted "$DATA_PLACE" "$objection"
+    is_replicated "$DATA" || fail "$objection: correct them"
+}
+
+# Ensures that the application's settings have not shut its clients out since the module was
 # configured. The checker runs on this node, and would not notice.
 insist_on_remote_clients() {
-    ! [ -e "$REMOTE_CLIENTS" ] || ! is_local_only ||
-        fail "the application would now accept only clients on this node: correct its settings," \
-            "or accept them with: havre module config -m ${SAFEMODULE:-MODULE}"
+    [ -e "$REMOTE_CLIENTS" ] && is_local_only || return 0
+    objection="the application would now accept only clients on this node"
+    restore_accepted "$REMOTE_CLIENTS" "$objection"
+    ! is_local_only || fail "$objection: correct its settings," \
+        "or accept them with: havre module config -m ${SAFEMODULE:-MODULE}"
 }
 
-# A module for a specific application overrides the next three functions in its application.sh.
+# A module for a specific application overrides the next four functions in its application.sh.
+
+# Gives the application's setting $1 the value $2, and reads the settings again.
+change_setting() {
+    false
+}
 
 # Succeeds if the application's settings let it listen only on loopback addresses.
 is_local_only() {

@@ -189,24 +189,88 @@ fn the_lock_of_a_dead_mysql_is_removed_and_its_other_directories_must_be_replica
     assert!(output.contains("is /opt/tables, which is not replicated"), "{output}");
 }
 
+const START: &str = r#". "${0%/*}/services.sh"; exec 2>&1; before_start; insist_on_remote_clients"#;
+
 #[test]
-fn a_start_fails_if_the_settings_have_moved_the_data_or_shut_the_clients_out() {
-    let server = r#"case $* in *--version) echo "mysqld  Ver 8.4.1" ;;
-        *) echo; echo "--datadir=$DIRECTORY $GIVEN" ;; esac"#;
-    let node = CheckedNode::new(&[("mariadbd", server), ("mariadb-admin", "")]);
-    let start = r#". "${0%/*}/services.sh"; exec 2>&1; before_start; insist_on_remote_clients"#;
-    let files = node.path("");
-    let run = |script, given| {
-        let variables = [("GIVEN", given), ("SERVICES", "absent"), ("SAFEUSERVAR", &*files)];
-        node.refusals("mariadb", script, &variables)
+fn mariadb_gets_its_data_directory_and_its_address_back_before_it_starts() {
+    havre_harness::need::programs(&["mariadbd", "mariadb-admin", "setpriv"]);
+    let node = CheckedNode::new(&[]);
+    let (files, conf, data) = (node.path(""), node.path("my.cnf"), node.path("data"));
+    let variables = [("MYSQL_CONF", &*conf), ("SERVICES", "absent"), ("SAFEUSERVAR", &files)];
+    let run = |script: &str, settings: &str| {
+        node.write("my.cnf", &format!("[mysqld]\ndatadir = {data}\n{settings}"));
+        let report = r#"echo "error: $DATA $(setting bind_address)""#;
+        node.refusals("mariadb", &format!("{script}; {report}"), &variables)
     };
-    let local = "--bind-address=127.0.0.1";
+    let local = "bind-address = 127.0.0.1";
+    let moved = "datadir = /opt/other";
+    assert!(run(START, moved).contains("/opt/other, which is not replicated"), "nothing is noted");
     run(WHOLE_CONFCHECK, "");
-    assert_eq!(run(start, ""), "");
-    assert!(run(start, "--datadir=/opt/other").contains("/opt/other, which is not replicated"));
-    assert!(run(start, local).contains("only clients on this node"));
+    assert_eq!(run(START, moved), format!("error: {data} \n"));
+    assert_eq!(run(START, local), format!("error: {data} *\n"));
     run(WHOLE_CONFCHECK, local);
-    assert_eq!(run(start, local), "", "the administrator has accepted the setting");
+    assert_eq!(run(START, local), format!("error: {data} 127.0.0.1\n"), "it was accepted");
+}
+
+#[test]
+fn firebird_gets_its_address_back_before_it_starts() {
+    havre_harness::need::programs(&["setpriv"]);
+    let node = CheckedNode::new(&[("isql-fb", "")]);
+    let files = node.path("");
+    let variables = [("FIREBIRD_ETC", &*files), ("SERVICES", "absent"), ("SAFEUSERVAR", &files)];
+    node.write("databases.conf", "");
+    for (accepted, restored) in [("", ""), ("10.0.0.9", "\nRemoteBindAddress = 10.0.0.9\n")] {
+        node.write("firebird.conf", &format!("RemoteBindAddress = {accepted}\n"));
+        node.refusals("firebird", WHOLE_CONFCHECK, &variables);
+        node.write("firebird.conf", "RemoteBindAddress = localhost\n");
+        assert_eq!(node.refusals("firebird", START, &variables), "");
+        let settings = fs::read_to_string(node.path("firebird.conf")).expect("it was written");
+        assert_eq!(settings, format!("#RemoteBindAddress = localhost\n{restored}"));
+    }
+}
+
+#[test]
+fn redis_is_opened_to_remote_clients_again_only_if_it_has_a_password() {
+    havre_harness::need::programs(&["setpriv"]);
+    let node = CheckedNode::new(&[]);
+    let (files, conf) = (node.path(""), node.path("redis.conf"));
+    let start = r#". "${0%/*}/services.sh"; exec 2>&1
+        server_commands() { echo "redis-server $REDIS_CONF"; }
+        before_start; insist_on_remote_clients"#;
+    node.write("application-accepts-remote-clients", "bind 0.0.0.0\n");
+    for (password, is_refused) in [("requirepass secret", false), ("protected-mode no", true)] {
+        node.write("redis.conf", &format!("dir {}\nbind ::1\n{password}", node.path("data")));
+        let output =
+            node.refusals("redis", start, &[("REDIS_CONF", &conf), ("SAFEUSERVAR", &files)]);
+        assert_eq!(output.contains("only clients on this node"), is_refused, "{output}");
+        let settings = fs::read_to_string(&conf).expect("it was written");
+        assert_eq!(settings.contains("bind 0.0.0.0"), !is_refused);
+    }
+}
+
+#[test]
+fn a_checker_waits_only_once_for_a_hung_systemd_and_still_notices_failures() {
+    let node = CheckedNode::new(&[
+        ("systemctl", r#"printf x >>"$SAFEUSERVAR/questions"; exit 124"#),
+        ("redis-cli", "exit $PING"),
+    ]);
+    let files = node.path("");
+    let group = "system.slice/redis.service";
+    fs::create_dir_all(node.path(group)).expect("the folder is writable");
+    node.write("redis.conf", "");
+    node.write("command-of-redis", &format!("{files}redis-server {files}redis.conf"));
+    let checker = concat!(env!("CARGO_MANIFEST_DIR"), "/../modules/redis/bin/check_services");
+    for (ping, populated, passes) in [("0", 1, true), ("124", 1, false), ("0", 0, false)] {
+        node.write("questions", "");
+        node.write(&format!("{group}/cgroup.events"), &format!("populated {populated}\n"));
+        let mut command = Command::new(checker);
+        command.env("PATH", format!("{files}:/usr/bin:/bin")).env("PING", ping);
+        command.env("SERVICES", "redis-server, redis, valkey");
+        command.envs(["SAFEUSERVAR", "CONTROL_GROUPS", "SYSTEMD_RUNS"].map(|name| (name, &files)));
+        let done = command.output().expect("the checker runs");
+        assert_eq!(done.status.success(), passes, "{ping} {populated}: {done:?}");
+        assert_eq!(fs::read_to_string(node.path("questions")).expect("it was written"), "x");
+    }
 }
 
 #[test]

@@ -28,6 +28,12 @@ is_local_only() {
     case $(setting RemoteBindAddress) in localhost | 127.* | ::1) ;; *) return 1 ;; esac
 }
 
+# The line is replaced, because Firebird may not use the last of several.
+change_setting() {
+    sed -i "/^[[:space:]]*$1[[:space:]]*=/Is/^/#/" "$FIREBIRD_ETC/firebird.conf" || return
+    [ -z "$2" ] || printf '\n%s = %s\n' "$1" "$2" | append_as_owner "$FIREBIRD_ETC/firebird.conf"
+}
+
 # Logs in with an account that does not exist. To reject the login, the server must read its
 # security database. Firebird delays failed logins that are less than 8 s apart, so the checker's
 # interval is longer than that.

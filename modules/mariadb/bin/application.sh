@@ -50,10 +50,20 @@ is_local_only() {
     case $(setting bind_address) in *,*) return 1 ;; 127.* | localhost | ::1) ;; *) return 1 ;; esac
 }
 
+# The end of the last global option file overrides everything before it.
+change_setting() {
+    for file in "${MYSQL_CONF:-/etc/mysql/my.cnf}" "${MYSQL_CONF:-/etc/my.cnf}"; do
+        [ -e "$file" ] || continue
+        printf '\n[mysqld]\n%s = "%s"\n' "$1" "$2" | append_as_owner "$file" && look_at_server
+        return
+    done
+    return 1
+}
+
 # Checks the data again, because the other node may have been upgraded since confcheck ran.
 before_start() {
     look_at_server
-    insist_on_replicated "$DATA"
+    insist_on_replicated
     objection=$(objection_to_data)
     [ -z "$objection" ] || fail "$objection"
     remove_stale_lock

@@ -51,16 +51,21 @@ has_append_only_file() {
         [ -e "$DATA/$(setting appendfilename appendonly.aof)" ]
 }
 
+change_setting() {
+    case $1 in
+        # A server without a password is never opened to the network.
+        bind) [ -n "$(setting requirepass)$(setting aclfile)" ] || return 1 ;;
+        dir) set -- dir "\"$2\"" ;;
+    esac
+    printf '\n%s %s\n' "$1" "$2" | append_as_owner "$REDIS_CONF" && look_at_server
+}
+
 # Gives the setting $1, whose default is $3, the value $2 again, which confcheck has demanded. A
-# package update may have reset it. The file's owner writes, because the file may be a link.
+# package update may have reset it.
 restore_setting() {
     ! setting "$1" "$3" | grep -qix "$2" || return 0
     say "warning: $1 was $(setting "$1" "$3") in $REDIS_CONF, which loses keys: setting it to $2"
-    owner=$(stat -c %u:%g -- "$REDIS_CONF")
-    printf '\n%s %s\n' "$1" "$2" |
-        setpriv --reuid="${owner%:*}" --regid="${owner#*:}" --keep-groups \
-            tee -a -- "$REDIS_CONF" >/dev/null
-    look_at_server
+    change_setting "$1" "$2"
     setting "$1" "$3" | grep -qix "$2" || fail "the server would lose keys: set $1 $2 for it"
 }
 
@@ -69,7 +74,7 @@ restore_setting() {
 # snapshot without keys is smaller than 97 bytes.
 before_start() {
     look_at_server || return 0
-    insist_on_replicated "$DATA"
+    insist_on_replicated
     # With `appendonly no`, the server would load an older snapshot instead of that file.
     if has_append_only_file && [ "${ACCEPT_LOSS:-no}" != yes ]; then
         restore_setting appendonly yes no
