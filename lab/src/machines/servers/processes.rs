@@ -41,6 +41,7 @@ impl ProcessSelection {
         match self {
             Self::Named(names) => {
                 names.iter().any(|name| name.bytes().take(NAME_BYTES_MAX).eq(process.name.bytes()))
+                    && !process.only_reports()
             }
             Self::OfServices(services) => services.iter().any(|service| {
                 let unit = format!("{}.service", service.trim_end_matches(".service"));
@@ -51,6 +52,14 @@ impl ProcessSelection {
 }
 
 impl ServerProcess {
+    /// Returns whether the program was started only to print its version or settings, as a
+    /// module's `confcheck` does on both nodes.
+    fn only_reports(&self) -> bool {
+        let line = fs::read(format!("/proc/{}/cmdline", self.pid.as_raw_nonzero()));
+        let line = line.unwrap_or_default();
+        line.split(|byte| *byte == 0).any(|word| matches!(word, b"--version" | b"--print-defaults"))
+    }
+
     /// Returns whether the process has exited or has been killed. A killed process continues to
     /// exist while it waits for a hanging disk, but no longer runs its own code. Source:
     /// proc_pid_stat(5), proc_pid_status(5).
@@ -80,4 +89,39 @@ pub fn names_of(processes: &[ServerProcess]) -> String {
     names.sort_unstable();
     names.dedup();
     names.join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{
+        io::Read as _,
+        process::{Command, Stdio},
+    };
+
+    use super::*;
+
+    #[test]
+    fn a_program_that_prints_its_version_is_not_the_application() {
+        let group = tempfile::tempdir().expect("a directory");
+        for (argument, count) in [("--daemon", 1), ("--version", 0)] {
+            let mut command = Command::new("sh");
+            command.args(["-c", "echo; read -r line", "sh", argument]);
+            let mut child = command
+                .stdin(Stdio::piped())
+                .stdout(Stdio::piped())
+                .spawn()
+                .expect("the system allows it");
+            child
+                .stdout
+                .take()
+                .expect("the system allows it")
+                .read_exact(&mut [0])
+                .expect("it runs");
+            fs::write(group.path().join("cgroup.procs"), child.id().to_string())
+                .expect("the system allows it");
+            let found = ProcessSelection::Named(vec!["sh".to_owned()]).within(group.path());
+            child.wait().expect("it ends with its input");
+            assert_eq!(found.len(), count, "{argument}");
+        }
+    }
 }
