@@ -44,25 +44,14 @@ refuse_loss() {
     fi
 }
 
-# Notes in the file $1 that the setting $2 has the value $3, so that a later start can restore it.
-accept_setting() {
-    ! [ -d "${SAFEUSERVAR:-}" ] || printf '%s %s\n' "$2" "$3" >"$1"
-}
-
-# Warns if only clients on this node can connect, with the remedy $3. Otherwise notes that the
-# setting $1 admits remote clients with the value $2.
+# Reports whether clients can connect (see settings.sh). The arguments are the remedy.
 check_remote_clients() {
-    if is_local_only; then
-        warn "only clients on this node can connect: $3"
-        rm -f "$REMOTE_CLIENTS"
+    if shuts_clients_out; then
+        warn "clients cannot connect through the virtual IP: $*"
+        same "access through the virtual IP ($*)" no
     else
-        accept_setting "$REMOTE_CLIENTS" "$1" "$2"
+        same "access through the virtual IP ($*)" yes
     fi
-}
-
-# Notes that the setting $1 puts the data into DATA, if that place is replicated.
-accept_data_place() {
-    ! is_replicated "$DATA" || accept_setting "$DATA_PLACE" "$1" "$DATA"
 }
 
 # Prints the recorded errors and exits. The errors come last, because Havre shows only the last

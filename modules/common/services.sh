@@ -19,10 +19,6 @@ HUNG_LIMIT_S=${HUNG_LIMIT_S:-20}
 # This file exists while the application does not respond to the checker.
 # shellcheck disable=SC2034 # for the scripts
 SILENCE=${SAFEUSERVAR:-/run}/application-is-silent
-# These files hold settings of the application as "NAME VALUE", from when the module was last
-# configured: the addresses that admit remote clients, and the place of the data.
-REMOTE_CLIENTS=${SAFEUSERVAR:-/run}/application-accepts-remote-clients
-DATA_PLACE=${SAFEUSERVAR:-/run}/application-data-place
 
 in_order() {
     items_of "${SERVICES:-}"
@@ -207,49 +203,7 @@ is_replicated() (
     }
 )
 
-# Appends the input to the file $1. The file's owner writes, because the file may be a link.
-append_as_owner() {
-    owner=$(stat -c %u:%g -- "$1") || return
-    setpriv --reuid="${owner%:*}" --regid="${owner#*:}" --keep-groups tee -a -- "$1" >/dev/null
-}
-
-# Restores the setting in the file $1, which a package update may have reset. $2 is the reason.
-restore_accepted() {
-    [ -s "$1" ] && read -r accepted_name accepted_value <"$1" || return 0
-    ! change_setting "$accepted_name" "$accepted_value" ||
-        say "warning: $2: $accepted_name was set to \"$accepted_value\" again"
-}
-
-# Ensures that the application's data, DATA, are still in a replicated directory. Otherwise the
-# application would serve other data.
-insist_on_replicated() {
-    [ -n "$(replicated_directories 2>/dev/null)" ] && ! is_replicated "$DATA" || return 0
-    objection="this node's settings put the data into $DATA, which is not replicated"
-    restore_accepted "$DATA_PLACE" "$objection"
-    is_replicated "$DATA" || fail "$objection: correct them"
-}
-
-# Ensures that the application's settings have not shut its clients out since the module was
-# configured. The checker runs on this node, and would not notice.
-insist_on_remote_clients() {
-    [ -e "$REMOTE_CLIENTS" ] && is_local_only || return 0
-    objection="the application would now accept only clients on this node"
-    restore_accepted "$REMOTE_CLIENTS" "$objection"
-    ! is_local_only || fail "$objection: correct its settings," \
-        "or accept them with: havre module config -m ${SAFEMODULE:-MODULE}"
-}
-
-# A module for a specific application overrides the next four functions in its application.sh.
-
-# Gives the application's setting $1 the value $2, and reads the settings again.
-change_setting() {
-    false
-}
-
-# Succeeds if the application's settings let it listen only on loopback addresses.
-is_local_only() {
-    false
-}
+# A module for a specific application overrides the next two functions in its application.sh.
 
 # Runs before the services start, when this node has the virtual IP and the data. May call `fail`.
 before_start() {

@@ -110,7 +110,10 @@ impl CheckedNode {
     fn new(programs: &[(&str, &str)]) -> Self {
         let node = Self(tempfile::tempdir().expect("a temporary folder"));
         fs::create_dir(node.path("data")).expect("the folder is writable");
-        node.write("userconfig.xml", &format!("<replicated dir='{}'/>", node.path("data")));
+        node.write(
+            "userconfig.xml",
+            &format!("<virtual_addr addr='10.0.0.9'/><replicated dir='{}'/>", node.path("data")),
+        );
         for (name, script) in programs {
             node.write(name, &format!("#!/bin/sh\n{script}\n"));
             let executable = fs::Permissions::from_mode(0o755);
@@ -127,12 +130,17 @@ impl CheckedNode {
         fs::write(self.path(name), text).expect("the folder is writable");
     }
 
+    fn read(&self, name: &str) -> String {
+        fs::read_to_string(self.path(name)).expect("the file was written")
+    }
+
     /// Runs `script` as the module's `confcheck`, and returns the lines that begin with "error".
     fn refusals(&self, module: &str, script: &str, variables: &[(&str, &str)]) -> String {
         let confcheck = format!("{}/../modules/{module}/bin/confcheck", env!("CARGO_MANIFEST_DIR"));
         let mut command = Command::new("sh");
         command.args(["-c", script, &confcheck]).envs(variables.iter().copied());
         command.env("PATH", format!("{}:/usr/bin:/bin", self.path("")));
+        command.env("SAFEUSERVAR", self.path(""));
         command.env("SAFEUSERCONF", self.path("")).env("DIRECTORY", self.path("data"));
         let done = command.output().expect("there is a sh");
         assert_eq!(String::from_utf8_lossy(&done.stderr), "");
@@ -189,63 +197,89 @@ fn the_lock_of_a_dead_mysql_is_removed_and_its_other_directories_must_be_replica
     assert!(output.contains("is /opt/tables, which is not replicated"), "{output}");
 }
 
-const START: &str = r#". "${0%/*}/services.sh"; exec 2>&1; before_start; insist_on_remote_clients"#;
+/// Accepts the application's present settings, as `module config` does.
+const ACCEPT: &str = r#". "${0%/*}/services.sh"; eval "${STUBS:-}"; look_at_server; note_settings"#;
+
+/// Prepares a start, and returns the errors and then the values of the vital settings.
+fn settings_at_start(node: &CheckedNode, module: &str, variables: &[(&str, &str)]) -> String {
+    let script = r#". "${0%/*}/services.sh"; eval "${STUBS:-}"; exec 2>&1; before_start
+        echo "error: $(vital_settings | cut -d ' ' -f 3- | paste -sd '|')""#;
+    let output = node.refusals(module, script, variables);
+    output.trim_start_matches("error: ").trim_end().replace(&node.path(""), "")
+}
 
 #[test]
-fn mariadb_gets_its_data_directory_and_its_address_back_before_it_starts() {
+fn mariadb_gets_its_data_and_its_clients_back_before_it_starts() {
     havre_harness::need::programs(&["mariadbd", "mariadb-admin", "setpriv"]);
     let node = CheckedNode::new(&[]);
-    let (files, conf, data) = (node.path(""), node.path("my.cnf"), node.path("data"));
-    let variables = [("MYSQL_CONF", &*conf), ("SERVICES", "absent"), ("SAFEUSERVAR", &files)];
-    let run = |script: &str, settings: &str| {
-        node.write("my.cnf", &format!("[mysqld]\ndatadir = {data}\n{settings}"));
-        let report = r#"echo "error: $DATA $(setting bind_address)""#;
-        node.refusals("mariadb", &format!("{script}; {report}"), &variables)
+    let (conf, data) = (node.path("my.cnf"), node.path("data"));
+    let variables = [("MYSQL_CONF", &*conf)];
+    fs::create_dir(node.path("data/mysql")).expect("the folder is writable");
+    let usual = format!("[mysqld]\ndatadir = {data}\n");
+    node.write("my.cnf", &format!("!include {}\n", node.path("server.cnf")));
+    let after = |settings: &str| {
+        node.write("server.cnf", &format!("{usual}{settings}\n"));
+        settings_at_start(&node, "mariadb", &variables)
     };
-    let local = "bind-address = 127.0.0.1";
-    let moved = "datadir = /opt/other";
-    assert!(run(START, moved).contains("/opt/other, which is not replicated"), "nothing is noted");
-    run(WHOLE_CONFCHECK, "");
-    assert_eq!(run(START, moved), format!("error: {data} \n"));
-    assert_eq!(run(START, local), format!("error: {data} *\n"));
-    run(WHOLE_CONFCHECK, local);
-    assert_eq!(run(START, local), format!("error: {data} 127.0.0.1\n"), "it was accepted");
+    assert!(after("datadir = /opt/other").contains("/opt/other, which is not replicated"));
+    node.write("server.cnf", &usual);
+    node.refusals("mariadb", ACCEPT, &variables);
+    for change in [
+        &format!("datadir = {data}/other"),
+        "[mariadb]\ndatadir=/opt/other\nport = 3307\nskip-networking\nbind-address = 10.0.0.1",
+        "bind-address = ::1\n[mysqld2]\nbind-address = 127.0.0.2",
+    ] {
+        assert_eq!(after(change), "data|3306|0|*", "{change}");
+    }
+    assert!(node.read("server.cnf").ends_with("[mysqld2]\nbind-address = 127.0.0.2\n"));
+    assert_eq!(after("bind-address = 10.0.0.9"), "data|3306|0|10.0.0.9", "it admits the clients");
+
+    fs::remove_dir(node.path("data/mysql")).expect("it is empty");
+    assert_eq!(after(&format!("datadir = {data}/new")), "data/new|3306|0|*", "the data have moved");
+
+    node.write("server.cnf", &format!("{usual}bind-address = 127.0.0.1\n"));
+    node.refusals("mariadb", ACCEPT, &variables);
+    assert_eq!(after("bind-address = 127.0.0.1"), "data|3306|0|127.0.0.1", "it was accepted");
 }
 
 #[test]
-fn firebird_gets_its_address_back_before_it_starts() {
+fn firebird_gets_its_databases_and_its_clients_back_before_it_starts() {
     havre_harness::need::programs(&["setpriv"]);
     let node = CheckedNode::new(&[("isql-fb", "")]);
-    let files = node.path("");
-    let variables = [("FIREBIRD_ETC", &*files), ("SERVICES", "absent"), ("SAFEUSERVAR", &files)];
-    node.write("databases.conf", "");
-    for (accepted, restored) in [("", ""), ("10.0.0.9", "\nRemoteBindAddress = 10.0.0.9\n")] {
-        node.write("firebird.conf", &format!("RemoteBindAddress = {accepted}\n"));
-        node.refusals("firebird", WHOLE_CONFCHECK, &variables);
+    let (files, database) = (node.path(""), node.path("data/shop.fdb"));
+    let variables = [("FIREBIRD_ETC", &*files)];
+    node.write("data/shop.fdb", "");
+    node.write("databases.conf", &format!("shop = {database}\n"));
+    node.write("firebird.conf", "");
+    node.refusals("firebird", ACCEPT, &variables);
+    for aliases in ["", "shop = /opt/copy.fdb\n{\n}\n"] {
+        node.write("databases.conf", aliases);
         node.write("firebird.conf", "RemoteBindAddress = localhost\n");
-        assert_eq!(node.refusals("firebird", START, &variables), "");
-        let settings = fs::read_to_string(node.path("firebird.conf")).expect("it was written");
-        assert_eq!(settings, format!("#RemoteBindAddress = localhost\n{restored}"));
+        assert_eq!(settings_at_start(&node, "firebird", &variables), "data/shop.fdb|3050|");
     }
+    assert!(node.read("databases.conf").ends_with("data/shop.fdb\n{\n}\n"));
 }
 
+const REDIS_STUB: &str = r#"server_commands() { echo "redis-server $REDIS_CONF"; }"#;
+
 #[test]
-fn redis_is_opened_to_remote_clients_again_only_if_it_has_a_password() {
+fn redis_gets_its_data_and_its_password_back_before_it_starts() {
     havre_harness::need::programs(&["setpriv"]);
-    let node = CheckedNode::new(&[]);
-    let (files, conf) = (node.path(""), node.path("redis.conf"));
-    let start = r#". "${0%/*}/services.sh"; exec 2>&1
-        server_commands() { echo "redis-server $REDIS_CONF"; }
-        before_start; insist_on_remote_clients"#;
-    node.write("application-accepts-remote-clients", "bind 0.0.0.0\n");
-    for (password, is_refused) in [("requirepass secret", false), ("protected-mode no", true)] {
-        node.write("redis.conf", &format!("dir {}\nbind ::1\n{password}", node.path("data")));
-        let output =
-            node.refusals("redis", start, &[("REDIS_CONF", &conf), ("SAFEUSERVAR", &files)]);
-        assert_eq!(output.contains("only clients on this node"), is_refused, "{output}");
-        let settings = fs::read_to_string(&conf).expect("it was written");
-        assert_eq!(settings.contains("bind 0.0.0.0"), !is_refused);
+    let node = CheckedNode::new(&[("redis-server", "echo v=7.0.15")]);
+    let (conf, data) = (node.path("redis.conf"), node.path("data"));
+    let variables = [("REDIS_CONF", &*conf), ("STUBS", REDIS_STUB)];
+    node.write("data/appendonly.aof", "");
+    node.write("redis.conf", &format!("dir {data}\nbind *\nrequirepass \"a b\"\n"));
+    node.refusals("redis", ACCEPT, &variables);
+    for (changed, password) in [
+        (format!("dir {data}/other\nappendfilename x\nbind 127.0.0.1 -::1\nport 1\n"), "a b"),
+        ("dir /absent\nbind *\nrequirepass new\n".to_owned(), "new"),
+    ] {
+        node.write("redis.conf", &changed);
+        let accepted = format!("data|dump.rdb|appendonly.aof|appendonlydir|6379|{password}||*|yes");
+        assert_eq!(settings_at_start(&node, "redis", &variables), accepted);
     }
+    assert!(!node.read("redis.conf").contains("\ndir /absent"), "Redis would stop at that line");
 }
 
 #[test]
@@ -269,7 +303,7 @@ fn a_checker_waits_only_once_for_a_hung_systemd_and_still_notices_failures() {
         command.envs(["SAFEUSERVAR", "CONTROL_GROUPS", "SYSTEMD_RUNS"].map(|name| (name, &files)));
         let done = command.output().expect("the checker runs");
         assert_eq!(done.status.success(), passes, "{ping} {populated}: {done:?}");
-        assert_eq!(fs::read_to_string(node.path("questions")).expect("it was written"), "x");
+        assert_eq!(node.read("questions"), "x");
     }
 }
 
@@ -278,18 +312,17 @@ fn redis_gets_its_append_only_file_back_before_it_starts() {
     havre_harness::need::programs(&["setpriv"]);
     let node = CheckedNode::new(&[]);
     let (conf, reset) = (node.path("redis.conf"), format!("dir {}", node.path("data")));
-    let start = r#". "${0%/*}/services.sh"
-        server_commands() { echo "redis-server $REDIS_CONF"; }
-        before_start"#;
     let settings_after_start = |accept_loss| {
         node.write("redis.conf", &reset);
-        node.refusals("redis", start, &[("REDIS_CONF", &conf), ("ACCEPT_LOSS", accept_loss)]);
-        fs::read_to_string(&conf).expect("it was written")
+        let variables =
+            [("REDIS_CONF", &*conf), ("STUBS", REDIS_STUB), ("ACCEPT_LOSS", accept_loss)];
+        settings_at_start(&node, "redis", &variables);
+        node.read("redis.conf")
     };
     assert_eq!(settings_after_start("no"), reset, "the server would start empty");
     node.write("data/appendonly.aof", "");
     assert_eq!(settings_after_start("yes"), reset);
-    let restored = format!("{reset}\nappendonly yes\n\nappendfsync always\n");
+    let restored = format!("appendfsync always\nappendonly yes\n{reset}\n");
     assert_eq!(settings_after_start("no"), restored);
 }
 

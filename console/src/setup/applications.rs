@@ -71,6 +71,10 @@ macro_rules! template {
     (services of $module:literal) => {
         template!($module: "application.sh", "check_services", "start_prim", "stop_prim")
     };
+    (database $module:literal) => {
+        template!($module: "application.sh", "check_services", "postconfig", "settings.sh",
+            "start_prim", "stop_prim")
+    };
     ($module:literal: $($script:literal),*) => {
         template!($module =>
             "common.sh", "confcheck", "confcheck.sh", "prestart", "services.sh", $($script),*)
@@ -119,7 +123,7 @@ const ON_LINUX: &[KnownApplication] = &[
         title: |_| "MariaDB, MySQL".to_owned(),
         about: words::about_database,
         mode: ServiceMode::Mirror,
-        template: template!(services of "mariadb"),
+        template: template!(database "mariadb"),
         questions: &[ADDRESS, SERVICES, (DIRECTORY, AnswerKind::Folder, "/var/lib/mysql")],
         adapt: |text, _| text,
         find: || first_service(&["mariadb", "mysql", "mysqld"]),
@@ -131,7 +135,7 @@ const ON_LINUX: &[KnownApplication] = &[
         title: |_| "Redis, Valkey".to_owned(),
         about: words::about_database,
         mode: ServiceMode::Mirror,
-        template: template!(services of "redis"),
+        template: template!(database "redis"),
         questions: &[ADDRESS, SERVICES, (DIRECTORY, AnswerKind::Folder, "/var/lib/redis")],
         adapt: |text, _| text,
         find: || first_service(&["redis-server", "redis"]).or_else(valkey),
@@ -143,7 +147,7 @@ const ON_LINUX: &[KnownApplication] = &[
         title: |_| "Firebird".to_owned(),
         about: words::about_database,
         mode: ServiceMode::Mirror,
-        template: template!(services of "firebird"),
+        template: template!(database "firebird"),
         questions: &[ADDRESS, SERVICES, (DIRECTORY, AnswerKind::Folder, "/var/lib/firebird")],
         adapt: |text, _| text,
         find: || first_service(&["firebird4.0", "firebird3.0", "firebird"]),

@@ -3,6 +3,9 @@
 # Variables, from <user><var> of userconfig.xml:
 #   FIREBIRD_ETC  the directory of firebird.conf; by default the Debian, Red Hat or upstream path
 
+# shellcheck source=/dev/null
+. "${0%/*}/settings.sh"
+
 keep_installed firebird3.0 firebird4.0 firebird
 
 ISQL=$(first_program isql-fb /opt/firebird/bin/isql)
@@ -24,14 +27,39 @@ setting() {
     printf '%s\n' "${value:-${2:-}}"
 }
 
-is_local_only() {
-    case $(setting RemoteBindAddress) in localhost | 127.* | ::1) ;; *) return 1 ;; esac
+look_at_server() {
+    [ -n "${FIREBIRD_ETC:-}" ]
 }
 
-# The line is replaced, because Firebird may not use the last of several.
+# The places of the data are the aliases in databases.conf.
+vital_settings() {
+    settings_of databases.conf | sed -n 's,^\([^= ]*\)=/,data \1 /,p' | grep -v ' SecurityDatabase '
+    printf '%s\n' "port RemoteServicePort $(setting RemoteServicePort 3050)" \
+        "access RemoteBindAddress $(setting RemoteBindAddress)"
+}
+
+holds_data() {
+    [ -e "$2" ] && is_replicated "$2"
+}
+
+shuts_clients_out() {
+    ! covers_virtual_ip "$(setting RemoteBindAddress '*')"
+}
+
 change_setting() {
-    sed -i "/^[[:space:]]*$1[[:space:]]*=/Is/^/#/" "$FIREBIRD_ETC/firebird.conf" || return
-    [ -z "$2" ] || printf '\n%s = %s\n' "$1" "$2" | append_as_owner "$FIREBIRD_ETC/firebird.conf"
+    case $1 in
+        Remote*) set_in_files "$1" "${2:+$1 = $2}" "$FIREBIRD_ETC/firebird.conf" ;;
+        *) set_in_files "$1" "$1 = $2" "$FIREBIRD_ETC/databases.conf" ;;
+    esac
+}
+
+# An alias that was added since the last `module config` does not hold the other databases back.
+before_start() {
+    look_at_server && [ -e "$ACCEPTED" ] || return 0
+    restore_settings
+    vital_settings | while read -r kind alias path; do
+        [ "$kind" != data ] || [ -z "$(accepted "$alias")" ] || insist_on_replicated "$path"
+    done || exit 1
 }
 
 # Logs in with an account that does not exist. To reject the login, the server must read its

@@ -4,6 +4,9 @@
 # Variables, from <user><var> of userconfig.xml:
 #   MYSQL_CONF  the option file, if the service runs the server with --defaults-file
 
+# shellcheck source=/dev/null
+. "${0%/*}/settings.sh"
+
 keep_installed mariadb mysql mysqld
 
 # Red Hat installs the server outside PATH.
@@ -46,24 +49,48 @@ objection_to_data() {
     fi
 }
 
-is_local_only() {
-    case $(setting bind_address) in *,*) return 1 ;; 127.* | localhost | ::1) ;; *) return 1 ;; esac
+vital_settings() {
+    printf '%s\n' "data datadir ${DATA%/}" "port port $(setting port 3306)" \
+        "access skip_networking $(setting skip_networking 0)" \
+        "access bind_address $(setting bind_address '*')"
 }
 
-# The end of the last global option file overrides everything before it.
-change_setting() {
-    for file in "${MYSQL_CONF:-/etc/mysql/my.cnf}" "${MYSQL_CONF:-/etc/my.cnf}"; do
-        [ -e "$file" ] || continue
-        printf '\n[mysqld]\n%s = "%s"\n' "$1" "$2" | append_as_owner "$file" && look_at_server
-        return
-    done
-    return 1
+holds_data() {
+    [ -d "$2/mysql" ] && is_replicated "$2"
 }
+
+shuts_clients_out() {
+    setting skip_networking 0 | grep -qixE 'on|1|true' ||
+        ! covers_virtual_ip "$(setting bind_address '*')"
+}
+
+# Prints the option file $1 and the files that it includes, up to $2 levels deep.
+option_files() {
+    [ -e "$1" ] && [ "$2" -gt 0 ] || return 0
+    printf '%s\n' "$1"
+    sed -n 's/[[:space:]]*$//; s/^!include  *//p; s,^!includedir  *\(.*\),\1/*.cnf,p' "$1" |
+        while read -r pattern; do
+            (IFS=; for file in $pattern; do unset IFS; option_files "$file" $(($2 - 1)); done)
+        done
+}
+
+change_setting() (
+    # shellcheck disable=SC2034 # for settings.sh
+    SETTING_GROUPS='^.(mysqld|server|client-server|mariadbd?)(-[0-9.]+)?]' FIRST_GROUP='[mysqld]
+'
+    files=$(option_files "${MYSQL_CONF:-/etc/my.cnf}" 4
+        [ -n "${MYSQL_CONF:-}" ] || option_files /etc/mysql/my.cnf 4)
+    IFS='
+'
+    # shellcheck disable=SC2086 # a list of files
+    set_in_files "$1" "$1 = \"$2\"" $files
+)
 
 # Checks the data again, because the other node may have been upgraded since confcheck ran.
 before_start() {
     look_at_server
-    insist_on_replicated
+    restore_settings
+    insist_on_replicated "$DATA"
     objection=$(objection_to_data)
     [ -z "$objection" ] || fail "$objection"
     remove_stale_lock

@@ -3,6 +3,9 @@
 # Variables, from <user><var> of userconfig.xml:
 #   REDIS_CONF  the configuration file; by default, the file named in the service's command line
 
+# shellcheck source=/dev/null
+. "${0%/*}/settings.sh"
+
 keep_installed redis-server redis valkey-server valkey
 
 # Prints the settings of the file $1 and of the files that it includes, up to $2 levels deep.
@@ -41,23 +44,42 @@ look_at_server() {
     DATA=$(setting dir /)
 }
 
-is_local_only() {
-    [ -n "${SETTINGS:-}" ] &&
-        ! setting bind '*' | tr ' ' '\n' | grep -qvE '^-?(127\.|::1$|localhost$)'
+vital_settings() {
+    printf 'data dir %s\n' "${DATA%/}"
+    for entry in data:dbfilename=dump.rdb data:appendfilename=appendonly.aof \
+        data:appenddirname=appendonlydir port:port=6379 secret:requirepass= secret:aclfile= \
+        'access:bind=* -::*' access:protected-mode=yes; do
+        name=${entry#*:}
+        printf '%s %s %s\n' "${entry%%:*}" "${name%=*}" "$(setting "${name%=*}" "${entry#*=}")"
+    done
+}
+
+holds_data() {
+    is_replicated "$(accepted dir)" || return
+    for name in appenddirname appendfilename dbfilename; do
+        ! [ -e "$(accepted dir)/$(accepted $name)" ] || return 0
+    done
+    return 1
+}
+
+# Since version 7, protected mode refuses remote clients whenever there is no password.
+shuts_clients_out() {
+    covers_virtual_ip "$(setting bind '*')" || return 0
+    [ "$(setting protected-mode yes)$(setting requirepass)$(setting aclfile)" = yes ] &&
+        ! printf '%s\n' "$SETTINGS" | grep -q '^user default .* [>#]' &&
+        ! is_older "$("$SERVER" --version 2>/dev/null | version_in 1)" 7
+}
+
+change_setting() {
+    case $1 in dir | *name | requirepass | aclfile) set -- "$1" "\"$2\"" ;; esac
+    # shellcheck disable=SC2046 # a list of patterns
+    set_in_files "$1" "$1 $2" "$REDIS_CONF" $(sed -n 's/^include //p' "$REDIS_CONF" | tr -d '"')
+    look_at_server
 }
 
 has_append_only_file() {
     [ -e "$DATA/$(setting appenddirname appendonlydir)" ] ||
         [ -e "$DATA/$(setting appendfilename appendonly.aof)" ]
-}
-
-change_setting() {
-    case $1 in
-        # A server without a password is never opened to the network.
-        bind) [ -n "$(setting requirepass)$(setting aclfile)" ] || return 1 ;;
-        dir) set -- dir "\"$2\"" ;;
-    esac
-    printf '\n%s %s\n' "$1" "$2" | append_as_owner "$REDIS_CONF" && look_at_server
 }
 
 # Gives the setting $1, whose default is $3, the value $2 again, which confcheck has demanded. A
@@ -74,7 +96,8 @@ restore_setting() {
 # snapshot without keys is smaller than 97 bytes.
 before_start() {
     look_at_server || return 0
-    insist_on_replicated
+    restore_settings
+    insist_on_replicated "$DATA"
     # With `appendonly no`, the server would load an older snapshot instead of that file.
     if has_append_only_file && [ "${ACCEPT_LOSS:-no}" != yes ]; then
         restore_setting appendonly yes no

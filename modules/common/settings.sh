@@ -1,0 +1,113 @@
+# shellcheck shell=sh
+# Keeps an application's vital settings as they were at the last `module config`. They are not
+# replicated, so a package update or an edit on one node would show only after a failover. The
+# checker runs on that node, and would notice neither other data nor clients that are shut out.
+#
+# An application.sh sources this file, calls restore_settings in before_start, and defines:
+#   look_at_server         reads the settings
+#   vital_settings         prints them as lines "KIND NAME VALUE"
+#   change_setting N V     gives the setting N the value V
+#   holds_data N V         succeeds if replicated data exist where the accepted value V points
+#   shuts_clients_out      succeeds if clients cannot connect through the virtual IP
+#
+# The KIND of a changed setting says when it is restored, so that deliberate changes stay:
+#   data    if the data are still at the accepted place
+#   port    always
+#   secret  if it is empty now
+#   access  if it admitted clients, and they are shut out now
+
+ACCEPTED=${SAFEUSERVAR:-/run}/accepted-settings
+
+note_settings() (
+    umask 077
+    skipped=none
+    ! shuts_clients_out || skipped=access
+    vital_settings | sed "/^$skipped /d" >"$ACCEPTED.new" && sync "$ACCEPTED.new" &&
+        mv "$ACCEPTED.new" "$ACCEPTED" && sync "${ACCEPTED%/*}"
+)
+
+# Prints the value of the setting $1 from input in the form of vital_settings.
+value_of() {
+    NAME=$1 awk '$2 == ENVIRON["NAME"] { sub(/^[^ ]+ [^ ]+ ?/, ""); print }'
+}
+
+accepted() {
+    value_of "$1" <"$ACCEPTED"
+}
+
+restore_settings() {
+    [ -e "$ACCEPTED" ] || return 0
+    while read -r kind vital wanted <&3; do
+        present=$(vital_settings | value_of "$vital")
+        [ "$present" != "$wanted" ] || continue
+        case $kind in
+            data) holds_data "$vital" "$wanted" ;;
+            secret) [ -z "$present" ] ;;
+            access) shuts_clients_out ;;
+        esac || continue
+        change_setting "$vital" "$wanted"
+        look_at_server
+        [ "$(vital_settings | value_of "$vital")" = "$wanted" ] ||
+            fail "$vital has changed on this node, and cannot be restored: correct it, or accept" \
+                "it with: havre module config -m ${SAFEMODULE:-MODULE}"
+        say "warning: $vital had changed to \"$present\" on this node, and was restored." \
+            "To keep such a change, follow it with: havre module config -m ${SAFEMODULE:-MODULE}"
+    done 3<"$ACCEPTED"
+}
+
+# Fails the start if the data at $1 are not replicated.
+insist_on_replicated() {
+    [ -z "$(replicated_directories 2>/dev/null)" ] || is_replicated "$1" ||
+        fail "this node's settings put the data into $1, which is not replicated: correct them"
+}
+
+# Succeeds if a server that listens on the addresses in the list $1 can be reached at a virtual IP.
+# A host name may stand for any address.
+covers_virtual_ip() {
+    virtual=$(configured virtual_addr addr 2>/dev/null)
+    printf '%s\n' "$1" | tr ', ' '\n' | sed 's/^-//' | VIRTUAL=$virtual awk '
+        BEGIN { for (i = split(ENVIRON["VIRTUAL"], list); i > 0; i--) known[list[i]] }
+        !/./ || /^(127\.|::1$|localhost$)/ { next }
+        /^(0\.0\.0\.0|::)$/ || !/^([0-9.]+|.*:[0-9a-fA-F]*)$/ || $0 in known { found = 1 }
+        ENVIRON["VIRTUAL"] !~ /^([0-9.]+|.*:.*)$/ { found = 1 }
+        END { exit !found }'
+}
+
+# Replaces the setting $1 with the line $2 in the files $3..., and keeps the old lines as comments.
+# If no file has the setting, the line goes first into the first file, so that later edits win. In
+# files with [groups], only the groups that match SETTING_GROUPS count, and FIRST_GROUP is used.
+set_in_files() {
+    edited_name=$1 new_line=$2 is_set=no
+    shift 2
+    for file in "$@"; do
+        ! edit_file "$file" replace || is_set=yes
+    done
+    [ "$is_set" = yes ] || edit_file "$1" prepend
+}
+
+# The file's owner writes, because the file may be a link. Fails if the file stays as it is.
+edit_file() {
+    owner=$(stat -c %u:%g -- "$1" 2>/dev/null) || return
+    # shellcheck disable=SC2016 # for the inner shell
+    NAME=$edited_name LINE=$new_line HOW=$2 WANTED=${SETTING_GROUPS:-} FIRST=${FIRST_GROUP:-} \
+        setpriv --reuid="${owner%:*}" --regid="${owner#*:}" --keep-groups sh -c '
+            file=$(realpath -- "$1") && text=$(awk "$2" "$file") || exit
+            if cp -a -- "$file" "$file.havre" 2>/dev/null; then
+                printf "%s\n" "$text" >"$file.havre" && sync "$file.havre" &&
+                    mv -- "$file.havre" "$file"
+            else
+                # The directory belongs to another user. The new text is longer than the old one.
+                printf "%s\n" "$text" 1<>"$file" && sync "$file"
+            fi' sh "$1" '
+            function plain(name) {
+                name = tolower(name); gsub(/-/, "_", name); sub(/^loose_/, "", name)
+                return name
+            }
+            function put() { if (ENVIRON["LINE"] != "") print ENVIRON["LINE"]; changed = 1 }
+            BEGIN { if (ENVIRON["HOW"] == "prepend") { printf "%s", ENVIRON["FIRST"]; put() } }
+            /^[ \t]*\[/ { is_foreign = tolower($1) !~ ENVIRON["WANTED"] }
+            { name = $1; sub(/=.*/, "", name) }
+            is_foreign || plain(name) != plain(ENVIRON["NAME"]) { print; next }
+            { print "# Replaced by Havre: " $0; put() }
+            END { exit !changed }'
+}
