@@ -13,6 +13,7 @@
 # The KIND of a changed setting says when it is restored, so that deliberate changes stay:
 #   data    if the data are still at the accepted place
 #   port    always
+#   flush   if it was 1 or 3, which sync each commit, and is neither now
 #   secret  if it is empty now
 #   access  if it admitted clients, and they are shut out now
 
@@ -31,28 +32,61 @@ value_of() {
     NAME=$1 awk '$2 == ENVIRON["NAME"] { sub(/^[^ ]+ [^ ]+ ?/, ""); print }'
 }
 
+# Prints the path of a replicated file, which exists only if the data were moved without a `module
+# config`. It tells the other node where the application has last used them.
+places_file() {
+    replicated_directories 2>/dev/null | sed -n '1s,$,/.havre-data-places,p'
+}
+
+# Prints the accepted settings, with the places of data that were moved since then.
+accepted_settings() {
+    places=$(find "$(places_file)" -type f -newer "$ACCEPTED" 2>/dev/null)
+    awk '!is_accepted { if ($1 == "data") moved[$2] = $0; next }
+        { print $1 == "data" && $2 in moved ? moved[$2] : $0 }' \
+        "${places:-/dev/null}" is_accepted=1 "$ACCEPTED"
+}
+
 accepted() {
-    value_of "$1" <"$ACCEPTED"
+    accepted_settings | value_of "$1"
+}
+
+# Notes where the application uses its data now. Call it only if those places are replicated.
+note_places() {
+    [ -e "$ACCEPTED" ] && [ -n "$(places_file)" ] || return 0
+    # A setting that is missing now keeps its last place.
+    used=$({ vital_settings; echo; accepted_settings; } | awk '!NF { is_accepted = 1 }
+        $1 != "data" { next }
+        is_accepted { print $2 in now ? now[$2] : $0; next }
+        { now[$2] = $0 }')
+    [ "$used" != "$(accepted_settings | grep '^data ')" ] || return 0
+    # shellcheck disable=SC2016 # for the inner shell
+    printf '%s\n' "$used" | as_owner_of "$(dirname -- "$(places_file)")/." sh -c \
+        'cat >"$0.new" && sync "$0.new" && mv -- "$0.new" "$0" && sync "${0%/*}"' "$(places_file)"
 }
 
 restore_settings() {
     [ -e "$ACCEPTED" ] || return 0
+    all=$(vital_settings)
     while read -r kind vital wanted <&3; do
-        present=$(vital_settings | value_of "$vital")
+        present=$(printf '%s\n' "$all" | value_of "$vital")
         [ "$present" != "$wanted" ] || continue
         case $kind in
             data) holds_data "$vital" "$wanted" ;;
+            flush) case $wanted:$present in *:[13]) false ;; [13]:*) ;; *) false ;; esac ;;
             secret) [ -z "$present" ] ;;
             access) shuts_clients_out ;;
         esac || continue
         change_setting "$vital" "$wanted"
         look_at_server
-        [ "$(vital_settings | value_of "$vital")" = "$wanted" ] ||
+        all=$(vital_settings)
+        [ "$(printf '%s\n' "$all" | value_of "$vital")" = "$wanted" ] ||
             fail "$vital has changed on this node, and cannot be restored: correct it, or accept" \
                 "it with: havre module config -m ${SAFEMODULE:-MODULE}"
         say "warning: $vital had changed to \"$present\" on this node, and was restored." \
             "To keep such a change, follow it with: havre module config -m ${SAFEMODULE:-MODULE}"
-    done 3<"$ACCEPTED"
+    done 3<<END
+$(accepted_settings)
+END
 }
 
 # Fails the start if the data at $1 are not replicated.
@@ -77,20 +111,29 @@ covers_virtual_ip() {
 # If no file has the setting, the line goes first into the first file, so that later edits win. In
 # files with [groups], only the groups that match SETTING_GROUPS count, and FIRST_GROUP is used.
 set_in_files() {
-    edited_name=$1 new_line=$2 is_set=no
+    edited_name=$1 is_set=no
+    # The line may contain a password, so it must not appear on a command line.
+    export LINE="$2"
     shift 2
     for file in "$@"; do
         ! edit_file "$file" replace || is_set=yes
     done
     [ "$is_set" = yes ] || edit_file "$1" prepend
+    unset LINE
 }
 
-# The file's owner writes, because the file may be a link. Fails if the file stays as it is.
-edit_file() {
+# Runs the command $2... as the owner of $1, who could otherwise use a link to make root write.
+as_owner_of() {
     owner=$(stat -c %u:%g -- "$1" 2>/dev/null) || return
+    shift
+    setpriv --reuid="${owner%:*}" --regid="${owner#*:}" --keep-groups "$@"
+}
+
+# Fails if the file $1 stays as it is.
+edit_file() {
     # shellcheck disable=SC2016 # for the inner shell
-    NAME=$edited_name LINE=$new_line HOW=$2 WANTED=${SETTING_GROUPS:-} FIRST=${FIRST_GROUP:-} \
-        setpriv --reuid="${owner%:*}" --regid="${owner#*:}" --keep-groups sh -c '
+    as_owner_of "$1" env NAME="$edited_name" HOW="$2" WANTED="${SETTING_GROUPS:-}" \
+        FIRST="${FIRST_GROUP:-}" sh -c '
             file=$(realpath -- "$1") && text=$(awk "$2" "$file") || exit
             if cp -a -- "$file" "$file.havre" 2>/dev/null; then
                 printf "%s\n" "$text" >"$file.havre" && sync "$file.havre" &&

@@ -226,20 +226,31 @@ fn mariadb_gets_its_data_and_its_clients_back_before_it_starts() {
     node.refusals("mariadb", ACCEPT, &variables);
     for change in [
         &format!("datadir = {data}/other"),
+        "innodb_flush_log_at_trx_commit = 2",
         "[mariadb]\ndatadir=/opt/other\nport = 3307\nskip-networking\nbind-address = 10.0.0.1",
         "bind-address = ::1\n[mysqld2]\nbind-address = 127.0.0.2",
     ] {
-        assert_eq!(after(change), "data|3306|0|*", "{change}");
+        assert_eq!(after(change), "data|3306|1|0|0|*", "{change}");
     }
     assert!(node.read("server.cnf").ends_with("[mysqld2]\nbind-address = 127.0.0.2\n"));
-    assert_eq!(after("bind-address = 10.0.0.9"), "data|3306|0|10.0.0.9", "it admits the clients");
+    assert_eq!(
+        after("bind-address = 10.0.0.9"),
+        "data|3306|1|0|0|10.0.0.9",
+        "it admits the clients"
+    );
 
     fs::remove_dir(node.path("data/mysql")).expect("it is empty");
-    assert_eq!(after(&format!("datadir = {data}/new")), "data/new|3306|0|*", "the data have moved");
+    assert_eq!(
+        after(&format!("datadir = {data}/new")),
+        "data/new|3306|1|0|0|*",
+        "the data have moved"
+    );
+    fs::create_dir_all(node.path("data/new/mysql")).expect("the folder is writable");
+    assert_eq!(after(""), "data/new|3306|1|0|0|*", "a node with the old settings follows them");
 
     node.write("server.cnf", &format!("{usual}bind-address = 127.0.0.1\n"));
     node.refusals("mariadb", ACCEPT, &variables);
-    assert_eq!(after("bind-address = 127.0.0.1"), "data|3306|0|127.0.0.1", "it was accepted");
+    assert_eq!(after("bind-address = 127.0.0.1"), "data|3306|1|0|0|127.0.0.1", "it was accepted");
 }
 
 #[test]
@@ -258,6 +269,13 @@ fn firebird_gets_its_databases_and_its_clients_back_before_it_starts() {
         assert_eq!(settings_at_start(&node, "firebird", &variables), "data/shop.fdb|3050|");
     }
     assert!(node.read("databases.conf").ends_with("data/shop.fdb\n{\n}\n"));
+
+    node.write("data/new.fdb", "");
+    for name in ["new", "shop"] {
+        node.write("databases.conf", &format!("shop = {files}data/{name}.fdb\n"));
+        let settings = settings_at_start(&node, "firebird", &variables);
+        assert_eq!(settings, "data/new.fdb|3050|", "the database that was used last stays");
+    }
 }
 
 const REDIS_STUB: &str = r#"server_commands() { echo "redis-server $REDIS_CONF"; }"#;
@@ -269,10 +287,10 @@ fn redis_gets_its_data_and_its_password_back_before_it_starts() {
     let (conf, data) = (node.path("redis.conf"), node.path("data"));
     let variables = [("REDIS_CONF", &*conf), ("STUBS", REDIS_STUB)];
     node.write("data/appendonly.aof", "");
-    node.write("redis.conf", &format!("dir {data}\nbind *\nrequirepass \"a b\"\n"));
+    node.write("redis.conf", &format!("dir {data}\nbind *\nrequirepass \"a's b\"\n"));
     node.refusals("redis", ACCEPT, &variables);
     for (changed, password) in [
-        (format!("dir {data}/other\nappendfilename x\nbind 127.0.0.1 -::1\nport 1\n"), "a b"),
+        (format!("dir {data}/other\nappendfilename x\nbind 127.0.0.1 -::1\nport 1\n"), "\"a's b\""),
         ("dir /absent\nbind *\nrequirepass new\n".to_owned(), "new"),
     ] {
         node.write("redis.conf", &changed);
@@ -319,6 +337,7 @@ fn redis_gets_its_append_only_file_back_before_it_starts() {
         settings_at_start(&node, "redis", &variables);
         node.read("redis.conf")
     };
+    node.write("data/dump.rdb", &"keys".repeat(25));
     assert_eq!(settings_after_start("no"), reset, "the server would start empty");
     node.write("data/appendonly.aof", "");
     assert_eq!(settings_after_start("yes"), reset);

@@ -38,8 +38,11 @@ vital_settings() {
         "access RemoteBindAddress $(setting RemoteBindAddress)"
 }
 
+# Firebird follows a changed alias at once, so the database that it names now may be the newer one.
 holds_data() {
-    [ -e "$2" ] && is_replicated "$2"
+    in_use=$(vital_settings | value_of "$1")
+    [ -e "$2" ] && is_replicated "$2" &&
+        ! { is_replicated "$in_use" && [ -n "$(find -H "$in_use" -newer "$2")" ]; } 2>/dev/null
 }
 
 shuts_clients_out() {
@@ -53,19 +56,28 @@ change_setting() {
     esac
 }
 
-# An alias that was added since the last `module config` does not hold the other databases back.
-before_start() {
-    look_at_server && [ -e "$ACCEPTED" ] || return 0
-    restore_settings
-    vital_settings | while read -r kind alias path; do
-        [ "$kind" != data ] || [ -z "$(accepted "$alias")" ] || insist_on_replicated "$path"
+# Fails if a database is no longer replicated, and otherwise notes where the databases are. An alias
+# that was added since the last `module config` does not hold the other databases back.
+follow_aliases() {
+    [ -e "$ACCEPTED" ] || return 0
+    accepted_settings | while read -r kind alias path; do
+        now=$(vital_settings | value_of "$alias")
+        [ "$kind" != data ] || [ "${now:-$path}" = "$path" ] || insist_on_replicated "$now"
     done || exit 1
+    note_places
+}
+
+before_start() {
+    look_at_server || return 0
+    restore_settings
+    follow_aliases
 }
 
 # Logs in with an account that does not exist. To reject the login, the server must read its
 # security database. Firebird delays failed logins that are less than 8 s apart, so the checker's
 # interval is longer than that.
 application_answers() {
+    follow_aliases
     host=$(setting RemoteBindAddress localhost)
     case $host in *:*) host="[$host]" ;; esac
     said=$(in_time "$ISQL" -q -user havre_checker -password none \

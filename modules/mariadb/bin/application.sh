@@ -50,7 +50,10 @@ objection_to_data() {
 }
 
 vital_settings() {
+    case $PRODUCT in MariaDB) usual=0 ;; *) usual=1 ;; esac
     printf '%s\n' "data datadir ${DATA%/}" "port port $(setting port 3306)" \
+        "flush innodb_flush_log_at_trx_commit $(setting innodb_flush_log_at_trx_commit 1)" \
+        "flush sync_binlog $(setting sync_binlog $usual)" \
         "access skip_networking $(setting skip_networking 0)" \
         "access bind_address $(setting bind_address '*')"
 }
@@ -91,6 +94,7 @@ before_start() {
     look_at_server
     restore_settings
     insist_on_replicated "$DATA"
+    note_places
     objection=$(objection_to_data)
     [ -z "$objection" ] || fail "$objection"
     remove_stale_lock

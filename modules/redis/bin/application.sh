@@ -9,9 +9,11 @@
 keep_installed redis-server redis valkey-server valkey
 
 # Prints the settings of the file $1 and of the files that it includes, up to $2 levels deep.
+# Only the password keeps its quotes.
 settings_of() {
     [ "$2" -gt 0 ] || return 0
-    sed 's/[[:space:]]*$//; s/^[[:space:]]*//; /^#/d; /^$/d' "$1" | tr -d "\"'" |
+    sed 's/[[:space:]]*$//; s/^[[:space:]]*//; /^#/d; /^$/d' "$1" |
+        sed "/^requirepass[[:space:]]/I!s/[\"']//g; s/\(\s\)\(\"\"\|''\)\$/\1/" |
         while read -r name value || [ -n "$name" ]; do
             if [ "$name" = include ]; then
                 (IFS=; for file in $value; do unset IFS; settings_of "$file" $(($2 - 1)); done)
@@ -71,7 +73,7 @@ shuts_clients_out() {
 }
 
 change_setting() {
-    case $1 in dir | *name | requirepass | aclfile) set -- "$1" "\"$2\"" ;; esac
+    case $1 in dir | *name | aclfile) set -- "$1" "\"$2\"" ;; esac
     # shellcheck disable=SC2046 # a list of patterns
     set_in_files "$1" "$1 $2" "$REDIS_CONF" $(sed -n 's/^include //p' "$REDIS_CONF" | tr -d '"')
     look_at_server
@@ -98,14 +100,14 @@ before_start() {
     look_at_server || return 0
     restore_settings
     insist_on_replicated "$DATA"
+    note_places
+    snapshot=$(find "$DATA/$(setting dbfilename dump.rdb)" -size +96c 2>/dev/null)
     # With `appendonly no`, the server would load an older snapshot instead of that file.
-    if has_append_only_file && [ "${ACCEPT_LOSS:-no}" != yes ]; then
+    if { has_append_only_file || [ -z "$snapshot" ]; } && [ "${ACCEPT_LOSS:-no}" != yes ]; then
         restore_setting appendonly yes no
         restore_setting appendfsync always everysec
     fi
-    snapshot=$DATA/$(setting dbfilename dump.rdb)
-    if setting appendonly | grep -qix yes && [ -n "$(find "$snapshot" -size +96c 2>/dev/null)" ] &&
-        ! has_append_only_file; then
+    if setting appendonly | grep -qix yes && [ -n "$snapshot" ] && ! has_append_only_file; then
         fail "the server would forget the keys in $snapshot: start it once with appendonly no," \
             "and run: ${CLIENT##*/} config set appendonly yes; ${CLIENT##*/} config rewrite"
     fi
