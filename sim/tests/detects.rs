@@ -216,12 +216,12 @@ fn random_plans_find_the_planted_bugs_that_only_leave_the_application_down() {
 }
 
 /// These seeds have a full state disk, a peer that boots beside a last man standing, a primary that
-/// has parted, a dead replication network, the first commit after a failover, and a silent death
-/// beside a secondary that has left a failing application.
+/// has parted, a dead replication network, the first commit after a failover, a silent death
+/// beside a secondary that has left a failing application, and a missing process whose probe stops.
 #[test]
 fn the_application_comes_back_after_rare_sequences_of_faults() {
     let recipe = PlanRecipe { subject: ClusterKind::Unattended, ..PlanRecipe::default() };
-    for seed in [1_761, 4_226, 5_931, 31_184, 10_525, 14_581, 22_953, 697] {
+    for seed in [1_761, 4_226, 5_931, 31_184, 10_525, 14_581, 22_953, 697, 26_535] {
         assert_eq!(run(recipe, None, seed).violations, [], "seed {seed}");
     }
 }

@@ -366,6 +366,19 @@ impl Checker {
         self.judge(now, finding, FindingSource::Watch, out);
     }
 
+    /// Returns whether the application was last found down or missing, and was not repaired since.
+    /// A probe that cannot run must not cancel that repair, because no other would follow.
+    fn has_unrefuted_failure(&self, now: Instant) -> bool {
+        let stands = |it: &RunningChecker| match self.state {
+            _ if it.is_late => !it.seen_up,
+            ResourceState::Down => it.seen_up || now >= it.late_until,
+            _ => false,
+        };
+        self.settings.watches_application()
+            && self.settings.starts_with_application
+            && self.running.as_ref().is_some_and(stands)
+    }
+
     /// Reports the state of the resource that results from a finding.
     fn judge(
         &mut self,
@@ -374,7 +387,7 @@ impl Checker {
         source: FindingSource,
         out: &mut Out<CheckerOutput>,
     ) {
-        let by = self.settings.by;
+        let (by, failure_stands) = (self.settings.by, self.has_unrefuted_failure(now));
         let Some(running) = self.running.as_mut() else { return };
         (running.is_late, running.is_confirming) = (false, false);
         let (healthy, detail) = match finding {
@@ -395,6 +408,9 @@ impl Checker {
                 }
                 (*ready, if *ready { String::new() } else { "not Ready".to_owned() })
             }
+            Finding::Unable(text) if failure_stands => {
+                (false, format!("last found down, and now {by} cannot run its probe: {text}"))
+            }
             Finding::Unable(text) => {
                 let detail = format!("{by} cannot run its probe: {text}");
                 return self.report(ResourceState::Unknown, detail, out);
@@ -410,7 +426,7 @@ impl Checker {
             FindingSource::Probe => running.probe_follows_up,
         };
         // A process that the start script has just launched may not exist or respond yet.
-        if matches!(finding, Finding::Count(_) | Finding::Down(_))
+        if matches!(finding, Finding::Count(_) | Finding::Down(_) | Finding::Unable(_))
             && self.settings.starts_with_application
             && !follows_up
             && now < running.late_until
