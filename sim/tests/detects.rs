@@ -182,32 +182,34 @@ fn some_planted_bugs_are_found_by_their_scenarios() {
 }
 
 #[test]
-#[ignore = "takes minutes in a release build"]
+#[ignore = "takes long if a change has given the seeds other plans"]
 fn random_plans_find_the_planted_bugs_that_only_leave_the_application_down() {
     /// Some of these bugs need a long idle time without any other fault.
     const SEEDS: u64 = 5_000;
     let recipe = PlanRecipe { subject: ClusterKind::Unattended, ..PlanRecipe::default() };
     let mut missed = Vec::new();
-    for mutant in [
-        Mutant::NeverRetries,
-        Mutant::HeldNodeKeepsData,
-        Mutant::RoleNotLent,
-        Mutant::LayoutPartsLate,
-        Mutant::LayoutAwaitsBrokenNode,
-        Mutant::LayoutTrustsSilentWitness,
-        Mutant::LayoutRetiresNoWitness,
-        Mutant::IdlePrimaryOutdates,
-        Mutant::FailoverOutdatesAtOnce,
-        Mutant::OutdatedSettingsBlock,
-        Mutant::IdleStaysNotFlushed,
-        Mutant::ClientNetworkIgnored,
-        Mutant::WitnessIgnoresHistory,
-        Mutant::LastManStops,
-        Mutant::NeverRejoins,
+    // The seed that last found a bug is tried first, because the whole search is slow.
+    for (mutant, known) in [
+        (Mutant::NeverRetries, 1),
+        (Mutant::HeldNodeKeepsData, 12),
+        (Mutant::RoleNotLent, 3),
+        (Mutant::LayoutPartsLate, 64),
+        (Mutant::LayoutAwaitsBrokenNode, 40),
+        (Mutant::LayoutTrustsSilentWitness, 296),
+        (Mutant::LayoutRetiresNoWitness, 496),
+        (Mutant::IdlePrimaryOutdates, 211),
+        (Mutant::FailoverOutdatesAtOnce, 148),
+        (Mutant::OutdatedSettingsBlock, 1_947),
+        (Mutant::IdleStaysNotFlushed, 686),
+        (Mutant::ClientNetworkIgnored, 186),
+        (Mutant::WitnessIgnoresHistory, 79),
+        (Mutant::LastManStops, 27),
+        (Mutant::NeverRejoins, 754),
     ] {
         let stays_down =
             |bug, seed| run(recipe, bug, seed).violated().contains(&Property::ComesBack);
-        match (1..=SEEDS).find(|seed| stays_down(Some(mutant), *seed) && !stays_down(None, *seed)) {
+        let mut seeds = std::iter::once(known).chain(1..=SEEDS);
+        match seeds.find(|seed| stays_down(Some(mutant), *seed) && !stays_down(None, *seed)) {
             Some(seed) => println!("{}: seed {seed}", mutant.name()),
             None => missed.push(mutant),
         }
