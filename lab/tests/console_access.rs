@@ -66,6 +66,16 @@ fn type_new_password(page: &Tab, password: &str) {
 
 /// A user with the monitor role must see no enabled button. If that user sends a command directly,
 /// the console must refuse it. The console must also refuse commands from another origin.
+/// Reloads the page without its script, as after a change of the browser's network.
+fn lose_the_script_once(page: &Tab) {
+    page.call("Network.enable", json!({}));
+    page.call("Network.setBlockedURLs", json!({ "urls": ["*console.js*"] }));
+    page.call("Page.reload", json!({ "ignoreCache": true }));
+    page.wait_until("document.readyState == 'complete' && typeof one == 'undefined'");
+    assert!(page.lost_file().is_string());
+    page.call("Network.disable", json!({}));
+}
+
 #[test]
 fn roles_limit_what_users_can_do_and_forged_requests_are_refused() {
     need::programs(&["curl"]);
@@ -87,6 +97,7 @@ fn roles_limit_what_users_can_do_and_forged_requests_are_refused() {
     paul.press("Enter");
     paul.wait_for_text("Incorrect user name or password");
     paul.inspect("8-sign-in-refused");
+    lose_the_script_once(&paul);
     paul.sign_in("paul", "first of paul");
     paul.wait_for_verdict("protected");
     let buttons = "all('#content :is(button:enabled, a[href*=actions])').length";

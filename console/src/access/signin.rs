@@ -115,7 +115,14 @@ async fn sign_in(
     let account = (&*person.name, person.role(&console.shared));
     refusals::note_session(&console, account, &caller, "sign in");
     let cookie = sessions::open(&console, BrowserSession::new(person)).await;
-    Ok(([(SET_COOKIE, cookie)], FormAnswer::GoTo(own_path(&form.to).to_owned())))
+    let to = own_path(&form.to);
+    // If the page's script has failed to load, the browser itself has sent the form.
+    let answer = if headers.get("sec-fetch-mode").is_some_and(|mode| mode == "navigate") {
+        Redirect::to(to).into_response()
+    } else {
+        FormAnswer::GoTo(to.to_owned()).into_response()
+    };
+    Ok(([(SET_COOKIE, cookie)], answer))
 }
 
 async fn unlock(

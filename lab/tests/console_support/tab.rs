@@ -71,16 +71,27 @@ impl Tab {
         self.browser.call(Some(&self.session), method, parameters).expect(method)
     }
 
-    /// Loads a URL, and retries while its server does not respond.
+    /// Loads a URL, and retries until the page and its files have arrived. Chromium cancels all
+    /// requests when an address of its machine changes, as happens soon after the machine's start.
     #[track_caller]
     pub(crate) fn go(&self, url: &str) {
         let mut error = Value::Null;
         let loaded = comes_true(|| {
             error = self.call("Page.navigate", json!({ "url": url }))["errorText"].take();
+            if error.is_null() {
+                self.wait_until("document.readyState == 'complete'");
+                error = self.lost_file();
+            }
             error.is_null()
         });
         assert!(loaded, "{url}: {error}");
-        self.wait_until("document.readyState == 'complete'");
+    }
+
+    /// Returns the URL of a script or style sheet of the page that has got no reply, or null.
+    pub(crate) fn lost_file(&self) -> Value {
+        let find = "performance.getEntriesByType('resource').find(e => e.name.startsWith(origin) \
+            && e.renderBlockingStatus == 'blocking' && !e.responseStatus)?.name";
+        self.try_eval(find).unwrap_or_default()
     }
 
     fn try_eval(&self, script: &str) -> Result<Value, Value> {
