@@ -2,9 +2,10 @@
 //! running. If the daemon comes back in time, the application sees nothing but a pause. Otherwise
 //! the watchdog stops the application and the other node takes over.
 //!
-//! The tests need root, and two of them need systemd.
+//! The tests need root, and some need systemd.
 
 mod blocked;
+mod services;
 
 use std::{
     fs,
@@ -359,47 +360,6 @@ fn a_restart_by_systemd_leaves_the_application_running_and_a_stop_stops_it() {
     reaches(&cluster, 1, State::Alone);
     systemctl(&cluster, 0, "start");
     reaches(&cluster, 0, State::Stop);
-}
-
-#[test]
-fn a_primary_that_is_fenced_kills_its_services_without_its_stop_script() {
-    need::systemd();
-    let directory = tempfile::tempdir().expect("a temporary directory");
-    let data = directory.path().join("data");
-    fs::create_dir(&data).expect("a new directory");
-    let mut module = writer(&data);
-    let variable = "<user><var name=\"SERVICES\" value=\"app\"/>";
-    module.userconfig = module.userconfig.replace("<user>", variable);
-    module.scripts = vec![("start_prim".into(), "#!/bin/sh\nsystemctl start app\n".into())];
-    let spec = ClusterSpec {
-        nodes: vec!["a".to_owned(), "b".to_owned()],
-        networks: 1,
-        own_directories: vec![data],
-        modules: vec![module],
-        ..ClusterSpec::default()
-    };
-    let mut cluster = Cluster::build(directory.path(), program(), spec).expect("a cluster");
-    let app =
-        "[Unit]\nDefaultDependencies=no\n[Service]\nExecStart=/bin/sleep 600\nRestart=always\n";
-    let units = [
-        ("havre.service".to_owned(), unit(&cluster.state_dir(0))),
-        ("app.service".to_owned(), app.to_owned()),
-    ];
-    cluster.lab_mut().machine_mut(0).start_services(&units).expect("systemd starts");
-    let succeeds = |arguments: &[&str]| {
-        let mut child =
-            cluster.spawn(0, Command::new("systemctl").args(arguments)).expect("it starts");
-        child.wait().expect("it ends").success()
-    };
-    assert!(succeeds(&["start", "app"]) && succeeds(&["start", "havre"]));
-    cluster.wait_for(0, MODULE, &[State::Stop], LIMIT).expect("the daemon answers");
-    assert!(succeeds(&["is-active", "app"]), "a stopped module leaves the service alone");
-    let prim = ModuleCommand::Prim { full_resync: false, force: false };
-    cluster.command(0, MODULE, prim).expect("it is stopped");
-    cluster.wait_for(0, MODULE, &[State::Alone], LIMIT).expect("it serves");
-    cluster.command(0, MODULE, ModuleCommand::ForceStop).expect("it runs");
-    cluster.wait_for(0, MODULE, &[State::Stop], LIMIT).expect("it stops");
-    assert!(!succeeds(&["is-active", "app"]));
 }
 
 #[test]

@@ -76,6 +76,10 @@ impl SystemProbes for LinuxProbes {
             .map_or_else(|error| Finding::Unable(error.to_string()), |state| state.found)
     }
 
+    fn has_stopped(service: &str) -> bool {
+        service::state(service).is_ok_and(|state| state.has_stopped)
+    }
+
     async fn watch_service(name: String, report: impl Fn(Finding)) {
         service::watch(name, report).await;
     }

@@ -77,6 +77,10 @@ impl SystemProbes for WindowsProbes {
         service::state(name).0
     }
 
+    fn has_stopped(service: &str) -> bool {
+        service::has_stopped(service)
+    }
+
     async fn watch_service(name: String, report: impl Fn(Finding)) {
         service::watch(name, report).await;
     }

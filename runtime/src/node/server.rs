@@ -113,7 +113,7 @@ impl<S: ServerSystem, V: DataPath> ServerOs<S, V> {
         let (written, id) = (self.watchdog.borrow().written(), module.id);
         let allowed = AddressPermission::new(move || written.allows(id, S::CLOCK));
         let addresses = Arc::new(self.system.addresses(VipSettings::of(&module.config), allowed));
-        self.probes.place(module.id, ScriptPlace::of(&self.state_dir, module));
+        self.probes.configure(&self.state_dir, module);
         let resources = Rc::new(ModuleResources {
             scripts,
             addresses,
@@ -359,7 +359,7 @@ impl<S: ServerSystem, V: DataPath> Os for ServerOs<S, V> {
     }
 
     async fn remove(&self, module: ModuleId) {
-        self.probes.place(module, None);
+        self.probes.remove(module);
         // Close the data path now, so that a new module with the same id can use the same ports.
         let removed = self.modules.borrow_mut().remove(&module);
         if let Some(volume) = removed.and_then(Rc::into_inner).and_then(|it| it.volume) {
@@ -372,7 +372,7 @@ impl<S: ServerSystem, V: DataPath> Os for ServerOs<S, V> {
 
     fn configure(&self, module: &InstalledModule) {
         let Some(resources) = self.resources(module.id) else { return };
-        self.probes.place(module.id, ScriptPlace::of(&self.state_dir, module));
+        self.probes.configure(&self.state_dir, module);
         match self.scripts_of(module) {
             Ok(scripts) => *resources.scripts.borrow_mut() = scripts,
             Err(error) => self.complain(format!("scripts keep their previous settings: {error}")),

@@ -4,6 +4,7 @@
 
 mod checkers;
 mod error;
+mod fallback;
 mod health;
 pub(crate) mod names;
 mod neighbour;
@@ -77,6 +78,9 @@ pub trait SystemProbes: Default + 'static {
     ) -> Result<Self::Processes, ProbeError>;
 
     fn service(name: &str) -> Finding;
+
+    /// Returns whether the service is installed, and is known to be neither running nor starting.
+    fn has_stopped(service: &str) -> bool;
 
     /// Reports the initial state of a service and every later change.
     async fn watch_service(name: String, report: impl Fn(Finding));

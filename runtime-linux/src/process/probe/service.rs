@@ -26,6 +26,8 @@ const SETTLE: Duration = Duration::from_millis(5);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct ServiceState {
     pub(super) found: Finding,
+    /// Whether the unit is installed, and is neither running nor starting.
+    pub(super) has_stopped: bool,
     pid: Option<i32>,
 }
 
@@ -50,7 +52,8 @@ fn read(text: &str) -> Option<ServiceState> {
         (_, "masked") => Finding::Down("the unit is masked: run `systemctl unmask`".to_owned()),
         _ => Finding::Down(format!("{active} ({sub})")),
     };
-    Some(ServiceState { found, pid })
+    let has_stopped = load == "loaded" && matches!(active.as_str(), "inactive" | "failed");
+    Some(ServiceState { found, has_stopped, pid })
 }
 
 /// Reports the state of a unit at the start, and again whenever a change is detected.
@@ -90,12 +93,16 @@ mod tests {
     #[test]
     fn systemd_states_map_to_up_or_down() {
         let running = "LoadState=loaded\nActiveState=active\nSubState=running\nMainPID=42\n";
-        assert_eq!(read(running), Some(ServiceState { found: Finding::Up, pid: Some(42) }));
+        assert_eq!(
+            read(running),
+            Some(ServiceState { found: Finding::Up, has_stopped: false, pid: Some(42) })
+        );
         let failed = "LoadState=loaded\nActiveState=failed\nSubState=failed\nMainPID=0\n";
         let found = Finding::Down("failed (failed)".to_owned());
-        assert_eq!(read(failed), Some(ServiceState { found, pid: None }));
+        assert_eq!(read(failed), Some(ServiceState { found, has_stopped: true, pid: None }));
         let absent = "LoadState=not-found\nActiveState=inactive\nSubState=dead\nMainPID=0\n";
         let absent = read(absent).expect("it is understood");
+        assert!(!absent.has_stopped, "SERVICES may list the names of other distributions");
         assert!(matches!(absent.found, Finding::Down(text) if text.contains("no such")));
         assert_eq!(read(""), None, "empty output does not mean that the unit is down");
     }

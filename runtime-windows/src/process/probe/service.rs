@@ -32,6 +32,10 @@ pub(super) fn state(name: &str) -> (Finding, Option<u32>) {
     (found, None)
 }
 
+pub(super) fn has_stopped(name: &str) -> bool {
+    manager::status(name).is_ok_and(|status| status.current_state == ServiceState::Stopped)
+}
+
 pub(super) async fn watch(name: String, report: impl Fn(Finding)) {
     let mut reported = None;
     loop {

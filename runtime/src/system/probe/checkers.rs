@@ -5,7 +5,7 @@
 //! the kernel reports a change. Each probe is a future that the agent polls. Work that reads many
 //! files runs on a blocking thread.
 
-use std::{cell::RefCell, collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
+use std::{cell::RefCell, collections::BTreeMap, path::Path, rc::Rc, sync::Arc, time::Duration};
 
 use havre_core::{
     ids::ModuleId,
@@ -14,12 +14,15 @@ use havre_core::{
 use tokio::task::{AbortHandle, spawn_local};
 
 use super::{
-    CheckerKey, ProbeError, SystemProbes, first_address, ping,
+    CheckerKey, ProbeError, SystemProbes,
+    fallback::FallbackProbe,
+    first_address, ping,
     processes::{self, ProcessOrigin},
 };
 use crate::{
     api::remote::RemoteNodes,
     node::{agent::Inbox, server::on_a_thread},
+    packages::InstalledModule,
     system::{probe as sockets, script::ScriptPlace},
 };
 
@@ -27,10 +30,15 @@ use crate::{
 /// programs nor handlers.
 const NO_USER: &str = "the module has no <user> element, so it cannot run programs";
 
+struct ModulePrograms<P: SystemProbes> {
+    programs: P::Programs,
+    fallback: FallbackProbe,
+}
+
 /// The probes and watches of all checkers on a node.
 pub(crate) struct Probes<P: SystemProbes> {
     inbox: Inbox,
-    scripts: RefCell<BTreeMap<ModuleId, Rc<P::Programs>>>,
+    scripts: RefCell<BTreeMap<ModuleId, Rc<ModulePrograms<P>>>>,
     neighbours: Option<Arc<RemoteNodes>>,
     watches: RefCell<BTreeMap<CheckerKey, AbortHandle>>,
     origins: RefCell<BTreeMap<CheckerKey, ProcessOrigin>>,
@@ -43,16 +51,19 @@ impl<P: SystemProbes> Probes<P> {
         Self { inbox, scripts, neighbours, watches, origins, system }
     }
 
-    /// Sets the location of a module's programs. If `place` is `None`, no program may run.
-    pub(crate) fn place(&self, module: ModuleId, place: Option<ScriptPlace>) {
-        let mut all = self.scripts.borrow_mut();
-        match place {
-            Some(place) => all.insert(module, Rc::new(P::programs(place))),
-            None => all.remove(&module),
-        };
+    /// Lets the module's checkers run its programs, if it has a `<user>` element.
+    pub(crate) fn configure(&self, state_dir: &Path, module: &InstalledModule) {
+        let Some(place) = ScriptPlace::of(state_dir, module) else { return self.remove(module.id) };
+        let fallback = FallbackProbe::of(&module.name, &module.config);
+        let programs = ModulePrograms { programs: P::programs(place), fallback };
+        self.scripts.borrow_mut().insert(module.id, Rc::new(programs));
     }
 
-    fn scripts(&self, checker: CheckerKey) -> Option<Rc<P::Programs>> {
+    pub(crate) fn remove(&self, module: ModuleId) {
+        self.scripts.borrow_mut().remove(&module);
+    }
+
+    fn scripts(&self, checker: CheckerKey) -> Option<Rc<ModulePrograms<P>>> {
         self.scripts.borrow().get(&checker.0).cloned()
     }
 
@@ -66,7 +77,8 @@ impl<P: SystemProbes> Probes<P> {
         let mut origins = self.origins.borrow_mut();
         let origin = origins.entry(checker).or_insert_with(|| ProcessOrigin::new(enough)).clone();
         let [on_name, on_line] = expressions.each_ref().map(Option::as_deref);
-        P::processes(name, on_name, on_line, origin, self.scripts(checker).as_deref())
+        let module = self.scripts(checker);
+        P::processes(name, on_name, on_line, origin, module.as_ref().map(|it| &it.programs))
     }
 
     pub(crate) async fn probe(
@@ -86,11 +98,14 @@ impl<P: SystemProbes> Probes<P> {
                 sockets::module(&name, &addr, port, limit).await
             }
             Probe::Program { exec, args } => match self.scripts(checker) {
-                Some(scripts) => self.system.run(checker, &exec, &args, &scripts, limit).await,
+                Some(module) => {
+                    let ran = self.system.run(checker, &exec, &args, &module.programs, limit);
+                    module.fallback.refine::<P>(checker.1, ran.await).await
+                }
                 None => Finding::Unable(NO_USER.to_owned()),
             },
             Probe::Repair { exec } => match self.scripts(checker) {
-                Some(scripts) => self.system.repair(checker, &exec, &scripts, limit).await,
+                Some(module) => self.system.repair(checker, &exec, &module.programs, limit).await,
                 None => Finding::Unable(NO_USER.to_owned()),
             },
             Probe::Processes { name, name_regex, arg_regex, enough } => {
