@@ -203,10 +203,15 @@ is_replicated() (
     }
 )
 
-# A module for a specific application overrides the next two functions in its application.sh.
+# A module for a specific application overrides the next three functions in its application.sh.
 
 # Runs before the services start, when this node has the virtual IP and the data. May call `fail`.
 before_start() {
+    :
+}
+
+# Runs before each probe of the checker.
+while_running() {
     :
 }
 

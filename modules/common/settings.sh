@@ -21,6 +21,7 @@ ACCEPTED=${SAFEUSERVAR:-/run}/accepted-settings
 
 note_settings() (
     umask 077
+    rm -f -- "$ACCEPTED.places"
     skipped=none
     ! shuts_clients_out || skipped=access
     vital_settings | sed "/^$skipped /d" >"$ACCEPTED.new" && sync "$ACCEPTED.new" &&
@@ -53,15 +54,27 @@ accepted() {
 # Notes where the application uses its data now. Call it only if those places are replicated.
 note_places() {
     [ -e "$ACCEPTED" ] && [ -n "$(places_file)" ] || return 0
+    ! [ -e "$ACCEPTED.places" ] || rm -f -- "$ACCEPTED.places"
     # A setting that is missing now keeps its last place.
     used=$({ vital_settings; echo; accepted_settings; } | awk '!NF { is_accepted = 1 }
         $1 != "data" { next }
         is_accepted { print $2 in now ? now[$2] : $0; next }
         { now[$2] = $0 }')
     [ "$used" != "$(accepted_settings | grep '^data ')" ] || return 0
+    printf '%s\n' "$used" | write_places && return
+    # The start goes on, because a failover would lead to the old place. The checker tries again.
+    say "warning: cannot write $(places_file), which tells the other node where the data are"
+    printf '%s\n' "$used" >"$ACCEPTED.new" && mv -- "$ACCEPTED.new" "$ACCEPTED.places"
+}
+
+write_places() {
     # shellcheck disable=SC2016 # for the inner shell
-    printf '%s\n' "$used" | as_owner_of "$(dirname -- "$(places_file)")/." sh -c \
-        'cat >"$0.new" && sync "$0.new" && mv -- "$0.new" "$0" && sync "${0%/*}"' "$(places_file)"
+    as_owner_of "$(dirname -- "$(places_file)")/." sh -c 'rm -f -- "$0.new" && cat >"$0.new" &&
+        sync "$0.new" && mv -- "$0.new" "$0" && sync "${0%/*}"' "$(places_file)" 2>/dev/null
+}
+
+while_running() {
+    ! [ -e "$ACCEPTED.places" ] || ! write_places <"$ACCEPTED.places" || rm -f -- "$ACCEPTED.places"
 }
 
 restore_settings() {

@@ -7,6 +7,7 @@ use std::{
     os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
     process::Command,
+    time::{Duration, SystemTime},
 };
 
 use havre_core::config::{cluster, module, script};
@@ -270,12 +271,40 @@ fn firebird_gets_its_databases_and_its_clients_back_before_it_starts() {
     }
     assert!(node.read("databases.conf").ends_with("data/shop.fdb\n{\n}\n"));
 
-    node.write("data/new.fdb", "");
-    for name in ["new", "shop"] {
-        node.write("databases.conf", &format!("shop = {files}data/{name}.fdb\n"));
-        let settings = settings_at_start(&node, "firebird", &variables);
-        assert_eq!(settings, "data/new.fdb|3050|", "the database that was used last stays");
-    }
+    let start_with = |name: &str, written: SystemTime| {
+        let path = node.path(&format!("data/{name}.fdb"));
+        fs::File::create(&path).and_then(|it| it.set_modified(written)).expect("it is ours");
+        node.write("databases.conf", &format!("shop = {path}\n"));
+        settings_at_start(&node, "firebird", &variables)
+    };
+    let (now, hour) = (SystemTime::now(), Duration::from_hours(1));
+    start_with("shop", now - 2 * hour);
+    assert_eq!(
+        start_with("copy", now - hour),
+        "data/shop.fdb|3050|",
+        "it is unused since the edit"
+    );
+    assert_eq!(start_with("new", now + hour), "data/new.fdb|3050|");
+    assert_eq!(start_with("shop", now), "data/new.fdb|3050|", "the one that was used last stays");
+}
+
+#[test]
+fn the_checker_notes_the_place_of_moved_data_if_the_start_could_not() {
+    havre_harness::need::programs(&["setpriv"]);
+    let node = CheckedNode::new(&[("redis-server", "echo v=7.0.15")]);
+    let (conf, data) = (node.path("redis.conf"), node.path("data"));
+    let variables = [("REDIS_CONF", &*conf), ("STUBS", REDIS_STUB)];
+    node.write("redis.conf", &format!("dir {data}\n"));
+    node.refusals("redis", ACCEPT, &variables);
+    let obstacle = node.path("data/.havre-data-places.new");
+    fs::create_dir(&obstacle).expect("the folder is writable");
+    node.write("redis.conf", &format!("dir {data}/new\n"));
+    assert!(settings_at_start(&node, "redis", &variables).starts_with("data/new|"));
+    fs::remove_dir(obstacle).expect("it is empty");
+    node.write("redis.conf", &format!("dir {data}/not-in-use\n"));
+    let checker = r#"SERVICES= sh "${0%/*}/check_services" >/dev/null"#;
+    node.refusals("redis", checker, &variables);
+    assert!(node.read("data/.havre-data-places").starts_with(&format!("data dir {data}/new\n")));
 }
 
 const REDIS_STUB: &str = r#"server_commands() { echo "redis-server $REDIS_CONF"; }"#;

@@ -38,11 +38,16 @@ vital_settings() {
         "access RemoteBindAddress $(setting RemoteBindAddress)"
 }
 
-# Firebird follows a changed alias at once, so the database that it names now may be the newer one.
 holds_data() {
-    in_use=$(vital_settings | value_of "$1")
     [ -e "$2" ] && is_replicated "$2" &&
-        ! { is_replicated "$in_use" && [ -n "$(find -H "$in_use" -newer "$2")" ]; } 2>/dev/null
+        ! has_replaced "$(vital_settings | value_of "$1")" "$2" 2>/dev/null
+}
+
+# Firebird follows a changed alias at once. The database $1 that the alias names now has replaced $2
+# only if it was written last, after that change, and through no other alias.
+has_replaced() {
+    is_replicated "$1" && ! accepted_settings | cut -d ' ' -f 3- | grep -qxF -- "$1" &&
+        [ -n "$(find -H "$1" -newer "$2" -newer "$FIREBIRD_ETC/databases.conf")" ]
 }
 
 shuts_clients_out() {
