@@ -12,7 +12,7 @@ foreach ($file in Get-ChildItem $Modules -Recurse -Filter *.ps1 | Where-Object L
     if ($faults -or $text -cmatch '[^\x00-\x7f]') { throw "$file does not suit version 5.1: $faults" }
 }
 
-foreach ($cases in 'databases', 'servers') { & "$PSScriptRoot/$cases.ps1" }
+foreach ($cases in 'databases', 'servers', 'settings') { & "$PSScriptRoot/$cases.ps1" }
 
 # Hyper-V
 $env:VM_NAME, $env:DIRECTORIES = 's*', $PWD
@@ -39,7 +39,7 @@ class GuestSettings {
         return @{ ReturnValue = 0 }
     }
 }
-$env:SAFEUSERVAR, $Wmi = $PWD, [GuestSettings]::new()
+$Wmi = [GuestSettings]::new()
 function Get-WmiObject { $Wmi }
 Expect fails hyperv/confcheck '*0 guests named*'
 $env:VM_NAME = 'shop'

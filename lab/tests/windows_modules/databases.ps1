@@ -132,6 +132,7 @@ foreach ($case in @(
     Expect ($refusal ? 'fails' : 'passes') mariadb/confcheck ($refusal ? $refusal : '*')
 }
 Set-Content $data/my.ini '--port=3307'
+Expect passes mariadb/postconfig ''
 Set-Content $data/mysqld-auto.cnf '{"mysql_server":{"sync_binlog":{"Value":"0","Metadata":{}}}}'
 Set-Content $data/sales/t.isl 'E:\tables\t.ibd'
 Expect fails mariadb/confcheck "*DATA DIRECTORY is not replicated*sync_binlog is 0$Loss"

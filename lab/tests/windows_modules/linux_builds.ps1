@@ -27,7 +27,7 @@ function Test-Checker([string] $Module, [string] $Start, [string] $Command, [scr
             Start-Sleep -Milliseconds 100
         }
         $env:SERVICE_LIMIT_S = 60
-        Expect passes $Module/$Start 'start *'
+        Expect passes $Module/$Start '*start *'
         Expect passes $Module/check_answer ''
         sh -c "kill -STOP $($server.Id)"
         $env:ANSWER_LIMIT_S = 2
@@ -71,6 +71,12 @@ Test-Checker mariadb start_prim "mariadbd '--defaults-file=$data/my.ini'"
 Add-Content $data/my.ini '[shop]', 'log-bin = binlog'
 Expect fails mariadb/confcheck "*sync_binlog is 0$Loss"
 Add-Content $data/my.ini '[mariadb]', 'sync_binlog = 1'
+Expect passes mariadb/confcheck '*'
+Copy-Item $data/my.ini own.ini
+Add-Service Shop "$PWD/bin/mysqld.exe --defaults-file=$PWD/own.ini Shop"
+Expect passes mariadb/postconfig ''
+Add-Content own.ini '[shop]', 'datadir = /other', 'sync-binlog = 0', 'port = 1'
+Test-Checker mariadb start_prim "mariadbd '--defaults-file=$data/my.ini'"
 Expect passes mariadb/confcheck '*'
 
 # Firebird

@@ -1,6 +1,7 @@
 # Stand-ins for the Windows commands that the modules' scripts call, and the means to test a script.
 $ErrorActionPreference = 'Stop'
 $env:SAFE, $env:COMPUTERNAME, $env:SystemRoot, $env:ProgramData = '', 'NODE1', $PWD, $PWD
+$env:SAFEUSERVAR = $PWD
 $env:SERVICE_LIMIT_S, $env:ANSWER_LIMIT_S, $env:ACCEPT_LOSS = '', '', ''
 $global:Loss = '*would lose confirmed writes*'
 
@@ -19,6 +20,9 @@ function Expect([string] $Outcome, [string] $Script, [string] $Pattern) {
 # The registry's keys, by the last name of their paths.
 $global:Registry = @{}
 function Get-ItemProperty($LiteralPath) { [pscustomobject] $Registry[$LiteralPath.Split('\')[-1]] }
+function Set-ItemProperty($LiteralPath, $Name, $Value) {
+    $Registry[$LiteralPath.Split('\')[-1]][$Name] = $Value
+}
 
 $global:Installed = [ordered] @{}
 function Get-Service { $Installed.Values }

@@ -2,7 +2,9 @@
 . "$PSScriptRoot\services.ps1"
 
 try {
-    Invoke-Part Assert-Answer (Get-ModuleService)
+    $services = Get-ModuleService
+    Invoke-Part Publish-Place $services
+    Invoke-Part Assert-Answer $services
 } catch {
     "$_"
     exit 1

@@ -75,9 +75,45 @@ function Assert-Node([object] $Service) {
     }
 }
 
+# The places of the data are the aliases in databases.conf, and the security database.
+function Get-VitalSetting([object] $Service) {
+    $aliases = @(Read-Setting $Service databases.conf) -notlike 'SecurityDatabase=*'
+    foreach ($line in $aliases -match '^[^=]*=([a-z]:|[\\/])') {
+        $alias, $path = $line -split '=', 2
+        Format-Setting data $alias $path
+    }
+    Format-Setting data SecurityDatabase (Get-Setting $Service SecurityDatabase)
+    Format-Setting port RemoteServicePort (Get-Setting $Service RemoteServicePort 3050)
+    Format-Setting access RemoteBindAddress (Get-Setting $Service RemoteBindAddress)
+}
+
+function Edit-VitalSetting([object] $Service, [string] $Name, [string] $Value) {
+    $isAlias = $Name -notin 'SecurityDatabase', 'RemoteServicePort', 'RemoteBindAddress'
+    $file = if ($isAlias) { 'databases.conf' } else { 'firebird.conf' }
+    $line = if ($Value) { "$Name = $Value" }
+    Edit-File "$($Service.Folder)/$file" ([regex]::Escape($Name)) $line
+}
+
+# Firebird follows a changed alias at once. The database that the alias names now is the current
+# one only if it was written last, after that change, and through no other alias.
+function Test-Data([object] $Service, [string] $Name, [string] $Place) {
+    if (-not (Test-Path -LiteralPath $Place)) { return $false }
+    $used = "$((Find-Setting (Get-VitalSetting $Service) $Name).Value)"
+    $known = @(Get-AcceptedSetting $Service).Value
+    if (-not (Test-Replicated $used) -or $used -in $known) { return $true }
+    $written = [IO.File]::GetLastWriteTimeUtc($used)
+    $written -le [IO.File]::GetLastWriteTimeUtc($Place) -or
+        $written -le [IO.File]::GetLastWriteTimeUtc("$($Service.Folder)/databases.conf")
+}
+
+function Test-ShutOut([object] $Service) {
+    -not (Test-VirtualAddress (Get-Setting $Service RemoteBindAddress '*'))
+}
+
 # Logs in with an account that does not exist. To reject the login, the server must read its
 # security database.
 function Assert-Answer([object] $Service) {
+    Register-Place $Service
     # Unlike Linux, Windows cannot connect to the address that means "all addresses".
     $address = Get-Setting $Service RemoteBindAddress localhost
     $address = $address -replace '^0\.0\.0\.0$', '127.0.0.1' -replace '^[0:]+$', '::1'

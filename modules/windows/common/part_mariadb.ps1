@@ -16,6 +16,7 @@ function Get-Server([object] $Service) {
 
     $file = @($Service.Arguments -like '--defaults-file=*')
     $path = "$file" -replace '^[^=]*='
+    $server.File = if ($path) { $path } else { "$($Service.Folder)/../my.ini" }
     # MariaDB's installer puts my.ini into the data directory, which only the primary has.
     $server.IsShared = $path -and (Test-Replicated $path)
     $server.IsAbsent = $server.IsShared -and -not (Test-Path -LiteralPath $path)
@@ -33,6 +34,11 @@ function Get-Server([object] $Service) {
 
 function Get-Setting([hashtable] $Server, [string] $Name, [string] $Usual) {
     if ($Server.ContainsKey("--$Name")) { $Server["--$Name"] } else { $Usual }
+}
+
+function Get-DataDirectory([object] $Service, [hashtable] $Server) {
+    $base = Get-Setting $Server basedir "$($Service.Folder)/.."
+    (Join-Relative $base (Get-Setting $Server datadir data)).Replace('\', '/').TrimEnd('/')
 }
 
 function Assert-Place([hashtable] $Server, [string] $Data) {
@@ -99,8 +105,7 @@ function Assert-Node([object] $Service) {
             Write-Same "$name in my.ini" (Get-Setting $server $name).ToLowerInvariant()
         }
     }
-    $base = Get-Setting $server basedir "$($Service.Folder)/.."
-    $data = Join-Relative $base (Get-Setting $server datadir data)
+    $data = Get-DataDirectory $Service $server
     Assert-Place $server $data
     # The values that MySQL's SET PERSIST has stored override the option files.
     $persisted = "$(Read-File "$data/mysqld-auto.cnf")"
@@ -113,6 +118,36 @@ function Assert-Node([object] $Service) {
     } elseif ((Get-Setting $server bind_address) -match '^(127\.[\d.]+|localhost|::1)$') {
         'warning: only clients on this node can connect: remove bind-address from my.ini'
     }
+}
+
+# A replicated my.ini cannot differ between the nodes.
+function Get-VitalSetting([object] $Service) {
+    $server = Get-Server $Service
+    if ($server.IsShared) { return }
+    Format-Setting data datadir (Get-DataDirectory $Service $server)
+    foreach ($row in 'port port 3306', 'flush innodb_flush_log_at_trx_commit 1',
+        "flush sync_binlog $([int] ($server.Product -eq 'MySQL'))", 'access skip_networking 0',
+        'access bind_address *') {
+        $kind, $name, $usual = -split $row
+        Format-Setting $kind $name (Get-Setting $server $name $usual)
+    }
+}
+
+function Edit-VitalSetting([object] $Service, [string] $Name, [string] $Value) {
+    $own = [regex]::Escape($Service.Name)
+    $groups = "^((mysqld|server|client-server|mariadbd?)(-[\d.]+)?|$own)$"
+    $old = "(loose[-_])?$($Name.Replace('_', '[-_]'))"
+    Edit-File (Get-Server $Service).File $old "$Name = `"$Value`"" $groups '[mysqld]'
+}
+
+function Test-Data([object] $Service, [string] $Name, [string] $Place) {
+    Test-Path -LiteralPath "$Place/mysql"
+}
+
+function Test-ShutOut([object] $Service) {
+    $server = Get-Server $Service
+    (Get-Setting $server skip_networking) -in 'on', '1', 'true' -or
+        -not (Test-VirtualAddress (Get-Setting $server bind_address '*'))
 }
 
 # A refused login is a response, so the checker needs no password. The client's option files are

@@ -69,6 +69,21 @@ function Assert-Node([object] $Service) {
     Assert-LinkReplicated "$data/pg_tblspc"
 }
 
+# The other settings are in the data directory, which is replicated.
+function Get-VitalSetting([object] $Service) {
+    Format-Setting data '-D' (Get-Option $Service '-D')
+}
+
+function Edit-VitalSetting([object] $Service, [string] $Name, [string] $Value) {
+    $key = "SYSTEM\CurrentControlSet\Services\$($Service.Name)"
+    $option = " -D `"$($Value.Replace('$', '$$'))`""
+    Edit-Key $key ImagePath ((Get-Key $key).ImagePath -creplace ' -D ("[^"]*"|\S+)', $option)
+}
+
+function Test-Data([object] $Service, [string] $Name, [string] $Place) {
+    Test-Path -LiteralPath "$Place/postgresql.conf"
+}
+
 function Assert-Answer([object] $Service) {
     # Lines 4 and 6 hold the server's port and its first address (src/include/utils/pidfile.h).
     $lock = @(Read-File "$(Get-DataDirectory $Service)/postmaster.pid")

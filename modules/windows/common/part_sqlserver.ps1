@@ -1,8 +1,22 @@
 # An instance of Microsoft SQL Server. See services.ps1.
 $Title, $Pattern = 'SQL Server', '^sqlservr\.exe$'
+$Tcp = 'MSSQLServer\SuperSocketNetLib\Tcp'
 
 function Get-Instance([object] $Service) {
     $Service.Name -replace '^MSSQL\$'
+}
+
+# Returns the registry key of the instance, or nothing if it has none.
+function Get-InstanceKey([object] $Service) {
+    $top = 'SOFTWARE\Microsoft\Microsoft SQL Server'
+    $id = (Get-Key "$top\Instance Names\SQL").(Get-Instance $Service)
+    if ($id) { "$top\$id" }
+}
+
+# Returns the registry values with the server's arguments that begin with $Option.
+function Get-Argument([string] $Key, [string] $Option) {
+    (Get-Key "$Key\MSSQLServer\Parameters").PSObject.Properties |
+        Where-Object { $_.Name -like 'SQLArg*' -and $_.Value -clike "$Option*" }
 }
 
 # Logs in as the caller, and returns the first column of the rows. Returns nothing if the server
@@ -68,26 +82,23 @@ function Assert-Database([object] $Service, [string] $Build) {
 }
 
 function Assert-Node([object] $Service) {
-    $top = 'SOFTWARE\Microsoft\Microsoft SQL Server'
-    $id = (Get-Key "$top\Instance Names\SQL").(Get-Instance $Service)
-    if (-not $id) { return Deny-Node "$($Service.Name) is no instance of a 64-bit SQL Server" }
+    $key = Get-InstanceKey $Service
+    if (-not $key) { return Deny-Node "$($Service.Name) is no instance of a 64-bit SQL Server" }
 
     # The builds must match, because a newer build upgrades the databases when it opens them.
-    $setup = Get-Key "$top\$id\Setup"
+    $setup = Get-Key "$key\Setup"
     Write-Same 'SQL Server build' $setup.PatchLevel
     Write-Same 'SQL Server edition' $setup.Edition
     Assert-SharedAccount $Service
-    Assert-MasterKey $Service "$top\$id"
+    Assert-MasterKey $Service $key
 
-    foreach ($option in (Get-Key "$top\$id\MSSQLServer\Parameters").PSObject.Properties) {
-        if ($option.Name -like 'SQLArg*' -and $option.Value -cmatch '^-[dl]\s*(.+)') {
-            Assert-Replicated 'a file of master' $Matches[1]
-        }
+    foreach ($file in Get-VitalSetting $Service | Where-Object Kind -EQ data) {
+        Assert-Replicated 'a file of master' $file.Value
     }
-    $server = Get-Key "$top\$id\MSSQLServer"
+    $server = Get-Key "$key\MSSQLServer"
     if ($server.DefaultData) { Assert-Replicated 'the place for new databases' $server.DefaultData }
     if ($server.DefaultLog) { Assert-Replicated 'the place for new logs' $server.DefaultLog }
-    if ((Get-Key "$top\$id\MSSQLServer\SuperSocketNetLib\Tcp").Enabled -eq 0) {
+    if (Test-ShutOut $Service) {
         Deny-Node 'TCP/IP is off: enable it in SQL Server Configuration Manager'
     }
     if ($Service.IsRunning) {
@@ -95,6 +106,38 @@ function Assert-Node([object] $Service) {
     } else {
         "$($Service.Name) does not run here: its databases are checked where it does"
     }
+}
+
+# The files of master name all other databases. A dynamic port is left to SQL Server.
+function Get-VitalSetting([object] $Service) {
+    $key = Get-InstanceKey $Service
+    foreach ($argument in @(Get-Argument $key '-d') + @(Get-Argument $key '-l')) {
+        Format-Setting data $argument.Value.Substring(0, 2) $argument.Value.Substring(2).Trim()
+    }
+    $port = (Get-Key "$key\$Tcp\IPAll").TcpPort
+    if ($port) { Format-Setting port TcpPort $port }
+    Format-Setting access TCP/IP (Get-Key "$key\$Tcp").Enabled
+}
+
+function Edit-VitalSetting([object] $Service, [string] $Name, [string] $Value) {
+    $key = Get-InstanceKey $Service
+    switch ($Name) {
+        TcpPort { Edit-Key "$key\$Tcp\IPAll" TcpPort $Value }
+        TCP/IP { Edit-Key "$key\$Tcp" Enabled ([int] $Value) }
+        default {
+            foreach ($argument in Get-Argument $key $Name) {
+                Edit-Key "$key\MSSQLServer\Parameters" $argument.Name "$Name$Value"
+            }
+        }
+    }
+}
+
+function Test-Data([object] $Service, [string] $Name, [string] $Place) {
+    Test-Path -LiteralPath $Place
+}
+
+function Test-ShutOut([object] $Service) {
+    (Get-Key "$(Get-InstanceKey $Service)\$Tcp").Enabled -eq 0
 }
 
 # Gives the databases time to recover, because the services that follow need them. A recovery that

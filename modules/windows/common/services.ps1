@@ -7,7 +7,9 @@
 #   Complete-Start  runs when Windows reports the service as running, before the next one starts
 #   Assert-Answer   throws if the application does not respond (the checker)
 #   Complete-Stop   runs when all services have stopped
+# settings.ps1 lists the functions with which a part keeps its vital settings.
 . "$PSScriptRoot\common.ps1"
+. "$PSScriptRoot\settings.ps1"
 
 # The default is that of `havre application`.
 $ServiceLimitS = if ($env:SERVICE_LIMIT_S) { [int] $env:SERVICE_LIMIT_S } else { 270 }

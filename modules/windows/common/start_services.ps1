@@ -4,6 +4,7 @@
 
 try {
     foreach ($name in Split-List $env:SERVICES) {
+        Invoke-Part Restore-Setting (Get-InstalledService $name)
         & "${env:SAFE}havre.exe" application start "--services=$name"
         if ($LASTEXITCODE -ne 0) { exit 1 }
         Invoke-Part Complete-Start (Get-InstalledService $name)

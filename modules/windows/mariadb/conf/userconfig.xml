@@ -31,6 +31,7 @@
     <user starttimeout="3600">
       <var name="SERVICES" value="%SERVICES%"/>
       <var name="DIRECTORIES" value="%DIRECTORY%"/>
+      <var name="VIRTUAL_IP" value="%VIRTUAL_IP%"/>
       <var name="ACCEPT_LOSS" value="%ACCEPT_LOSS%"/>
     </user>
   </service>

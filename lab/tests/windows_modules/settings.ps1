@@ -1,0 +1,86 @@
+# The cases for settings that change on one node after `module config`.
+
+function Expect-Line([string] $Path, [string] $Pattern) {
+    $text = @(Get-Content $Path) -notmatch '^(#|$)' -join '|'
+    if ($text -notlike $Pattern) { throw "$((Get-PSCallStack)[1].Location): $Path has $text" }
+}
+$env:VIRTUAL_IP = '10.0.0.9'
+
+# MySQL, whose my.ini is not replicated. The stand-in ignores the group [client].
+$bin, $data, $ini = "$PWD/mysql/bin", "$PWD/mysql/Data", "$PWD/mysql/my.ini"
+$env:SERVICES, $env:DIRECTORIES = 'MySQL80', $data
+Add-Program $bin/mysqld.exe 'echo "mysqld.exe  Ver 8.0.1 for Win64"'
+Add-Program $bin/mysqladmin.exe ''
+Add-Program $bin/my_print_defaults.exe 'tr -d "\r\" " <"${1#*=}" | sed "/^.client/,/^.mysqld/d" |
+    sed -n "s/^[a-z]/--&/p"'
+Add-Service MySQL80 "`"$bin/mysqld.exe`" `"--defaults-file=$ini`" MySQL80"
+$null = New-Item -ItemType Directory $data/mysql
+Set-Content $ini '[mysqld]', "datadir=$data/"
+Expect passes mariadb/postconfig ''
+Expect passes mariadb/start_prim 'start MySQL80'
+Set-Content $ini '[client]', 'port=1', '[mysqld]', 'port=2', 'skip-networking', 'sync_binlog=0',
+    'bind-address=10.0.0.1'
+Expect passes mariadb/start_prim '*datadir had*port had*sync_binlog had*skip_n*bind_address had*start*'
+Expect-Line $ini ('?client?|port=1|?mysqld?|port = "3306"|skip_networking = "0"|sync_binlog = "1"|' +
+    "bind_address = `"``*`"|?mysqld?|datadir = `"$data`"")
+Set-Content $ini '[mysqld]', "datadir=$data", 'bind-address=10.0.0.9'
+Expect passes mariadb/start_prim 'start MySQL80'
+
+Move-Item $data/mysql (New-Item -ItemType Directory $data/new)
+Set-Content $ini '[mysqld]', 'datadir=/elsewhere'
+Expect fails mariadb/start_prim '*/elsewhere, which is not replicated'
+$obstacle = New-Item -ItemType Directory $data/.havre-data-places-MySQL80.csv.havre
+Set-Content $ini '[mysqld]', "datadir=$data/new"
+Expect passes mariadb/start_prim 'warning: cannot write*start MySQL80'
+$obstacle.Delete()
+Expect passes mariadb/check_answer ''
+Set-Content $ini '[mysqld]', "datadir=$data"
+Expect passes mariadb/start_prim '*datadir had changed*'
+Expect-Line $ini "*datadir = `"$data/new`""
+Add-Service MySQL80 "`"$bin/mysqld.exe`" `"--defaults-file=$ini`" --port=1 MySQL80"
+Expect fails mariadb/start_prim 'port has changed on this node, and cannot be restored*'
+
+# Firebird, after an update that has reset its files.
+$bin, $data = "$PWD/Firebird_4_0", "$PWD/fb4"
+$env:SERVICES, $env:DIRECTORIES = 'fb4', $data
+Add-Program $bin/isql.exe ''
+Add-Service fb4 "$bin/firebird.exe"
+$null = New-Item -Force $data/users.fdb, $data/shop.fdb, $data/copy.fdb
+Set-Content $bin/firebird.conf "SecurityDatabase = $data/users.fdb"
+Set-Content $bin/databases.conf "shop = $data/shop.fdb"
+Expect passes firebird/postconfig ''
+Set-Content $bin/firebird.conf 'RemoteBindAddress = localhost', 'RemoteServicePort = 1'
+Set-Content $bin/databases.conf ''
+Expect passes firebird/start_prim '*start fb4'
+Expect-Line $bin/firebird.conf "RemoteServicePort = 3050|SecurityDatabase = $data/users.fdb"
+Expect-Line $bin/databases.conf "shop = $data/shop.fdb"
+(Get-Item $data/shop.fdb).LastWriteTime = (Get-Date).AddHours(-1)
+Set-Content $bin/databases.conf "shop = $data/copy.fdb"
+Expect passes firebird/start_prim '*shop had changed*'
+Set-Content $bin/databases.conf "shop = $data/copy.fdb"
+Expect passes firebird/check_answer ''
+Set-Content $bin/databases.conf "shop = $data/shop.fdb"
+Expect passes firebird/start_prim '*shop had changed*'
+Expect-Line $bin/databases.conf "shop = $data/copy.fdb"
+
+# PostgreSQL
+$env:SERVICES, $env:DIRECTORIES = 'pg17', "$PWD/pg `$1"
+$null = New-Item -Force "$env:DIRECTORIES/postgresql.conf"
+$command = "$PWD/pg_ctl.exe runservice -D `"$env:DIRECTORIES`" -t 300"
+Add-Service pg17 $command
+Expect passes postgresql/postconfig ''
+Add-Service pg17 "$PWD/pg_ctl.exe runservice -D C:\empty -t 300"
+Expect passes postgresql/start_prim '*-D had changed to "C:\empty"*start pg17'
+if ($Registry.pg17.ImagePath -ne $command) { throw $Registry.pg17.ImagePath }
+
+# SQL Server
+$env:SERVICES, $env:DIRECTORIES, $Sql.Fault = 'MSSQLSERVER', "$PWD/sql", 0
+Add-Service MSSQLSERVER 'C:\sqlservr.exe'
+$master = (New-Item -Force sql/master.mdf).FullName
+$Registry.SQL = @{ MSSQLSERVER = 'MSSQL16' }
+$Registry.Parameters, $Registry.Tcp = @{ SQLArg0 = "-d$master" }, @{ Enabled = 1 }
+$Registry.IPAll = @{ TcpPort = '1433' }
+Expect passes sqlserver/postconfig ''
+$Registry.Parameters.SQLArg0, $Registry.Tcp.Enabled, $Registry.IPAll.TcpPort = '-dC:\m.mdf', 0, ''
+Expect passes sqlserver/start_prim '*-d had changed*TcpPort had*TCP/IP had*start MSSQLSERVER'
+Expect passes sqlserver/start_prim 'start MSSQLSERVER'

@@ -1,0 +1,1 @@
+../../common/postconfig.ps1

@@ -1,0 +1,1 @@
+../../common/settings.ps1
