@@ -19,6 +19,9 @@ HUNG_LIMIT_S=${HUNG_LIMIT_S:-20}
 # This file exists while the application does not respond to the checker.
 # shellcheck disable=SC2034 # for the scripts
 SILENCE=${SAFEUSERVAR:-/run}/application-is-silent
+# This file exists from a successful before_start until the stop.
+# shellcheck disable=SC2034 # for the scripts
+STARTED=${SAFEUSERVAR:-/run}/application-was-started
 
 in_order() {
     items_of "${SERVICES:-}"
@@ -210,7 +213,7 @@ before_start() {
     :
 }
 
-# Runs before each probe of the checker.
+# Runs before each probe of the checker, and before the services stop. May call `fail`.
 while_running() {
     :
 }

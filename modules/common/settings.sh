@@ -16,6 +16,7 @@
 #   flush   if it was 1 or 3, which sync each commit, and is neither now
 #   secret  if it is empty now
 #   access  if it admitted clients, and they are shut out now
+#   note    never
 
 ACCEPTED=${SAFEUSERVAR:-/run}/accepted-settings
 
@@ -49,6 +50,13 @@ accepted_settings() {
 
 accepted() {
     accepted_settings | value_of "$1"
+}
+
+# Prints the accepted value of the setting $1, or else $2. A running server still has that value,
+# whatever was edited since its start.
+in_effect() {
+    value=$(! [ -e "$ACCEPTED" ] || value_of "$1" <"$ACCEPTED")
+    printf '%s\n' "${value:-$2}"
 }
 
 # Notes where the application uses its data now. Call it only if those places are replicated.
@@ -88,6 +96,7 @@ restore_settings() {
             flush) case $wanted:$present in *:[13]) false ;; [13]:*) ;; *) false ;; esac ;;
             secret) [ -z "$present" ] ;;
             access) shuts_clients_out ;;
+            note) false ;;
         esac || continue
         change_setting "$vital" "$wanted"
         look_at_server
@@ -165,5 +174,6 @@ edit_file() {
             { name = $1; sub(/=.*/, "", name) }
             is_foreign || plain(name) != plain(ENVIRON["NAME"]) { print; next }
             { print "# Replaced by Havre: " $0; put() }
+            /^[^#]*[{][ \t]*(#.*)?$/ && ENVIRON["KEEPS_BRACES"] { print "{" }
             END { exit !changed }'
 }

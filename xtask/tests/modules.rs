@@ -7,7 +7,6 @@ use std::{
     os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
     process::Command,
-    time::{Duration, SystemTime},
 };
 
 use havre_core::config::{cluster, module, script};
@@ -228,6 +227,7 @@ fn mariadb_gets_its_data_and_its_clients_back_before_it_starts() {
     for change in [
         &format!("datadir = {data}/other"),
         "innodb_flush_log_at_trx_commit = 2",
+        "innodb_flush_log_at_trx_commit = 1\n[galera]\ninnodb_flush_log_at_trx_commit = 0",
         "[mariadb]\ndatadir=/opt/other\nport = 3307\nskip-networking\nbind-address = 10.0.0.1",
         "bind-address = ::1\n[mysqld2]\nbind-address = 127.0.0.2",
     ] {
@@ -264,28 +264,54 @@ fn firebird_gets_its_databases_and_its_clients_back_before_it_starts() {
     node.write("databases.conf", &format!("shop = {database}\n"));
     node.write("firebird.conf", "");
     node.refusals("firebird", ACCEPT, &variables);
-    for aliases in ["", "shop = /opt/copy.fdb\n{\n}\n"] {
+    for aliases in ["", "shop = /opt/copy.fdb\n"] {
         node.write("databases.conf", aliases);
         node.write("firebird.conf", "RemoteBindAddress = localhost\n");
         assert_eq!(settings_at_start(&node, "firebird", &variables), "data/shop.fdb|3050|");
     }
-    assert!(node.read("databases.conf").ends_with("data/shop.fdb\n{\n}\n"));
 
-    let start_with = |name: &str, written: SystemTime| {
-        let path = node.path(&format!("data/{name}.fdb"));
-        fs::File::create(&path).and_then(|it| it.set_modified(written)).expect("it is ours");
-        node.write("databases.conf", &format!("shop = {path}\n"));
-        settings_at_start(&node, "firebird", &variables)
+    let point_at = |name: &str| node.write("databases.conf", &format!("shop = {files}data/{name}"));
+    let start = || settings_at_start(&node, "firebird", &variables);
+    let run = |script: &str| {
+        let script = format!(r#"SERVICES= sh "${{0%/*}}/{script}" 2>&1"#);
+        node.refusals("firebird", &script, &variables)
     };
-    let (now, hour) = (SystemTime::now(), Duration::from_hours(1));
-    start_with("shop", now - 2 * hour);
-    assert_eq!(
-        start_with("copy", now - hour),
-        "data/shop.fdb|3050|",
-        "it is unused since the edit"
-    );
-    assert_eq!(start_with("new", now + hour), "data/new.fdb|3050|");
-    assert_eq!(start_with("shop", now), "data/new.fdb|3050|", "the one that was used last stays");
+    point_at("typo.fdb");
+    assert!(run("check_services").contains("typo.fdb, which does not exist"));
+    assert_eq!(start(), "data/shop.fdb|3050|");
+    for (name, script) in [("new.fdb", "check_services"), ("newer.fdb", "stop_prim")] {
+        node.write(&format!("data/{name}"), "");
+        point_at(name);
+        assert!(!start().contains(name), "the server has never used that alias");
+        node.write("application-was-started", "");
+        point_at(name);
+        assert_eq!(run(script), "");
+        point_at("shop.fdb");
+        node.write("data/shop.fdb", "a late write");
+        assert_eq!(start(), format!("data/{name}|3050|"), "the one that served last stays");
+    }
+}
+
+#[test]
+fn firebird_keeps_its_included_files_and_the_blocks_of_its_aliases() {
+    havre_harness::need::programs(&["setpriv"]);
+    let node = CheckedNode::new(&[("isql-fb", r#"echo "$6" >"$SAFEUSERVAR/probed""#)]);
+    let (files, database) = (node.path(""), node.path("data/shop.fdb"));
+    let variables = [("FIREBIRD_ETC", &*files)];
+    node.write("data/shop.fdb", "");
+    node.write("databases.conf", &format!("shop = {database}\n{{\n  Temp = /tmp\n}}\n"));
+    node.write("firebird.conf", "SecurityDatabase = /accounts");
+    node.refusals("firebird", ACCEPT, &variables);
+    node.write("firebird.conf", "");
+    node.write("own.conf", "shop = /opt/copy.fdb {\nTemp = /tmp\n}\n");
+    for aliases in ["", "include  own.conf", "include $(this)/o*.conf\n"] {
+        node.write("databases.conf", aliases);
+        let settings = settings_at_start(&node, "firebird", &variables);
+        assert_eq!(settings, "data/shop.fdb|{|Temp=/tmp|}|3050||/accounts", "{aliases}");
+    }
+    node.write("firebird.conf", "RemoteServicePort = 1\n");
+    node.refusals("firebird", r#". "${0%/*}/services.sh"; application_answers"#, &variables);
+    assert_eq!(node.read("probed"), "localhost/3050:havre_checker\n", "the edit is not in effect");
 }
 
 #[test]

@@ -49,7 +49,7 @@ Expect fails postgresql/confcheck '*pg_ctl register*'
 $Registry.pg.ImagePath += " -D `"$data`" -w"
 Expect fails postgresql/confcheck '*after 60 s: add -t 270*'
 $Registry.pg.ImagePath += ' -t 300'
-Expect passes postgresql/confcheck '*same: PostgreSQL version = 17'
+Expect passes postgresql/confcheck '*same: PostgreSQL version = 17 same: -D of pg = *\pg data'
 $null = New-Item -ItemType Directory $data/conf.d, $data/pg_tblspc
 Set-Content $data/postgresql.conf '#full_page_writes = off', "fsync = 'off'", "include_dir 'conf.d'"
 Expect fails postgresql/confcheck "*fsync is off$Loss"
@@ -104,7 +104,7 @@ $env:SERVICES, $env:DIRECTORIES, $env:BANNER = 'shop', $data, '11.4.2-MariaDB'
 Add-Program $bin/mysqld.exe 'echo "mysqld.exe  Ver $BANNER for Win64"'
 Add-Program $bin/my_print_defaults.exe 'case "$*" in *" shop") cat "${1#*=}" ;; esac'
 Add-Service shop "`"$bin/mysqld.exe`" `"--defaults-file=$data/my.ini`" `"shop`""
-Expect passes mariadb/confcheck 'same: version of the server = MariaDB 11.4*node that has it'
+Expect passes mariadb/confcheck 'same: version of the server = MariaDB 11.4*node that has it*'
 $null = New-Item -ItemType Directory $data/sales
 foreach ($case in @(
         '11.4.2-MariaDB||',
@@ -132,7 +132,6 @@ foreach ($case in @(
     Expect ($refusal ? 'fails' : 'passes') mariadb/confcheck ($refusal ? $refusal : '*')
 }
 Set-Content $data/my.ini '--port=3307'
-Expect passes mariadb/postconfig ''
 Set-Content $data/mysqld-auto.cnf '{"mysql_server":{"sync_binlog":{"Value":"0","Metadata":{}}}}'
 Set-Content $data/sales/t.isl 'E:\tables\t.ibd'
 Expect fails mariadb/confcheck "*DATA DIRECTORY is not replicated*sync_binlog is 0$Loss"

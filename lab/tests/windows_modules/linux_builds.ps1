@@ -50,7 +50,7 @@ install -d -o postgres $data
 $null = sh -c "$asOwner $tools/initdb --no-sync --auth=reject -D $data"
 $env:SERVICES, $env:DIRECTORIES = 'pg', $data
 Add-Service pg "$PWD/bin/pg_ctl.exe runservice -D `"$data`" -t 270"
-Expect passes postgresql/confcheck '*PostgreSQL version = [1-9][0-9]'
+Expect passes postgresql/confcheck '*PostgreSQL version = [1-9][0-9] *'
 $null = 'ALTER SYSTEM SET synchronous_commit = off' | sh -c "$asOwner $tools/postgres --single -D $data"
 Expect fails postgresql/confcheck "*synchronous_commit is off$Loss"
 Test-Checker postgresql start_prim "$asOwner $tools/postgres -D $data -k '' -p $(Get-FreePort)" {

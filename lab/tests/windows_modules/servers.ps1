@@ -79,7 +79,7 @@ foreach ($name in 'core', 'watch') {
 }
 Expect fails hanwha/confcheck '*error: list ssmdb first*'
 $env:SERVICES = 'ssmdb,core'
-Expect passes hanwha/confcheck 'same: version of core =  warning: watch starts at boot*version = 9.1'
+Expect passes hanwha/confcheck 'same: version of core =  warning: watch starts at boot*version = 9.1 *'
 Set-Content (New-Item -Force ssm/data/postgresql.conf) 'fsync = off'
 Expect fails hanwha/confcheck $Loss
 Expect passes hanwha/start_prim 'start ssmdb start core'

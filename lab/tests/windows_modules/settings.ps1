@@ -38,30 +38,55 @@ Set-Content $ini '[mysqld]', "datadir=$data"
 Expect passes mariadb/start_prim '*datadir had changed*'
 Expect-Line $ini "*datadir = `"$data/new`""
 Add-Service MySQL80 "`"$bin/mysqld.exe`" `"--defaults-file=$ini`" --port=1 MySQL80"
-Expect fails mariadb/start_prim 'port has changed on this node, and cannot be restored*'
+Expect passes mariadb/start_prim '*port had changed to "1"*'
+Add-Content $ini 'port=2'
+Add-Program $bin/mysqladmin.exe 'case $* in *--port=3306*) ;; *) echo Lost connection ;; esac'
+Add-Service MySQL80 "`"$bin/mysqld.exe`" `"--defaults-file=$ini`" MySQL80"
+Expect passes mariadb/check_answer ''
+
+# The same server with a replicated my.ini.
+Set-Content $data/my.ini '[mysqld]', "datadir=$data/new", 'sync_binlog=0'
+$command = "`"$bin/mysqld.exe`" `"--defaults-file=$data/my.ini`" MySQL80"
+Add-Service MySQL80 $command
+Expect passes mariadb/start_prim 'start MySQL80'
+Rename-Item $data/my.ini hidden
+Expect passes mariadb/postconfig ''
+Rename-Item $data/hidden my.ini
+Add-Service MySQL80 "`"$bin/mysqld.exe`" --defaults-file=`"$ini`" MySQL80"
+Expect passes mariadb/start_prim '*defaults-file had changed*'
+if ($Registry.MySQL80.ImagePath -ne $command) { throw $Registry.MySQL80.ImagePath }
+Set-Content $data/my.ini '[mysqld]', 'datadir=/elsewhere'
+Expect fails mariadb/start_prim '*/elsewhere, which is not replicated'
 
 # Firebird, after an update that has reset its files.
 $bin, $data = "$PWD/Firebird_4_0", "$PWD/fb4"
 $env:SERVICES, $env:DIRECTORIES = 'fb4', $data
 Add-Program $bin/isql.exe ''
 Add-Service fb4 "$bin/firebird.exe"
-$null = New-Item -Force $data/users.fdb, $data/shop.fdb, $data/copy.fdb
+$null = New-Item -Force $data/users.fdb, $data/shop.fdb
 Set-Content $bin/firebird.conf "SecurityDatabase = $data/users.fdb"
-Set-Content $bin/databases.conf "shop = $data/shop.fdb"
+Set-Content $bin/databases.conf "shop = $data/shop.fdb", '{', 'Temp = /tmp', '}'
 Expect passes firebird/postconfig ''
-Set-Content $bin/firebird.conf 'RemoteBindAddress = localhost', 'RemoteServicePort = 1'
+Set-Content $bin/firebird.conf 'RemoteBindAddress = localhost', 'RemoteServicePort = 1' -Encoding utf8BOM
 Set-Content $bin/databases.conf ''
 Expect passes firebird/start_prim '*start fb4'
 Expect-Line $bin/firebird.conf "RemoteServicePort = 3050|SecurityDatabase = $data/users.fdb"
-Expect-Line $bin/databases.conf "shop = $data/shop.fdb"
-(Get-Item $data/shop.fdb).LastWriteTime = (Get-Date).AddHours(-1)
-Set-Content $bin/databases.conf "shop = $data/copy.fdb"
+Expect-Line $bin/databases.conf "shop = $data/shop.fdb|{|Temp=/tmp|}"
+Set-Content $bin/databases.conf 'include $(this)/own*.conf'
+Set-Content $bin/own.conf "shop = $data/typo.fdb {", '}'
+Expect fails firebird/check_answer '*typo.fdb, which holds no data'
 Expect passes firebird/start_prim '*shop had changed*'
-Set-Content $bin/databases.conf "shop = $data/copy.fdb"
-Expect passes firebird/check_answer ''
-Set-Content $bin/databases.conf "shop = $data/shop.fdb"
-Expect passes firebird/start_prim '*shop had changed*'
-Expect-Line $bin/databases.conf "shop = $data/copy.fdb"
+Expect-Line $bin/own.conf "shop = $data/shop.fdb|{|}"
+foreach ($script in 'check_answer', 'stop_prim') {
+    $moved = "shop = $((New-Item $data/$script.fdb).FullName)"
+    Set-Content $bin/databases.conf $moved
+    Expect passes firebird/start_prim '*shop had changed*'
+    Set-Content $bin/databases.conf $moved
+    Expect passes firebird/$script '*'
+    Set-Content $bin/databases.conf "shop = $data/shop.fdb"
+    Expect passes firebird/start_prim '*shop had changed*'
+    Expect-Line $bin/databases.conf $moved
+}
 
 # PostgreSQL
 $env:SERVICES, $env:DIRECTORIES = 'pg17', "$PWD/pg `$1"

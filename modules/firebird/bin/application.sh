@@ -15,10 +15,30 @@ if [ -z "${FIREBIRD_ETC:-}" ]; then
     done
 fi
 
+# Prints the lines of the file $1 without comments, quotes and spare blanks. Each included file
+# follows, up to $2 levels deep. A line "@PATH" precedes each file.
+lines_of() {
+    [ -e "$1" ] && [ "$2" -gt 0 ] || return 0
+    printf '@%s\n' "$1"
+    sed 's/#.*//; s/^[[:space:]]*//; s/[[:space:]]*$//; s/"//g; s/[[:space:]]*=[[:space:]]*/=/
+        /^$/d; s/[[:space:]]*{$/\n{/' "$1" | while read -r line || [ -n "$line" ]; do
+        case $line in
+            [Ii]nclude[[:space:]]*) pattern=${line#"${line%%[[:space:]][![:space:]]*}"?} ;;
+            *) printf '%s\n' "$line" && continue ;;
+        esac
+        # shellcheck disable=SC2016 # Firebird's macros
+        case $pattern in
+            /*) ;;
+            '$(root)'* | '$(dir_conf)'*) pattern=$FIREBIRD_ETC/${pattern#*)} ;;
+            *) pattern=${1%/*}/${pattern#'$(this)'} ;;
+        esac
+        (IFS=; for file in $pattern; do unset IFS; lines_of "$file" $(($2 - 1)); done)
+    done
+}
+
 # Prints the settings of the file $1 in FIREBIRD_ETC as NAME=VALUE lines.
 settings_of() {
-    sed 's/#.*//; s/^[[:space:]]*//; s/[[:space:]]*$//; s/"//g' "$FIREBIRD_ETC/$1" |
-        sed -n 's/[[:space:]]*=[[:space:]]*/=/p'
+    lines_of "$FIREBIRD_ETC/$1" 8 | grep '^[^@].*='
 }
 
 # Prints the value of the setting $1, or else $2.
@@ -31,43 +51,55 @@ look_at_server() {
     [ -n "${FIREBIRD_ETC:-}" ]
 }
 
-# The places of the data are the aliases in databases.conf.
+# The places of the data are the aliases in databases.conf. The block of settings that may follow
+# an alias is noted as "ALIAS{}", with | between its lines.
 vital_settings() {
-    settings_of databases.conf | sed -n 's,^\([^= ]*\)=/,data \1 /,p' | grep -v ' SecurityDatabase '
+    lines_of "$FIREBIRD_ETC/databases.conf" 8 | awk -F = '
+        $0 == "{" { block = "{"; next }
+        $0 == "}" { if (alias != "") print "note " alias "{} " block "|}"; block = ""; next }
+        /^@/ || NF < 2 { next }
+        block != "" { block = block "|" $0; next }
+        { alias = "" }
+        /^[^= ]*=\// { alias = $1; sub(/=/, " "); print "data " $0 }'
     printf '%s\n' "port RemoteServicePort $(setting RemoteServicePort 3050)" \
         "access RemoteBindAddress $(setting RemoteBindAddress)"
+    setting SecurityDatabase | sed -n 's/^./secret SecurityDatabase &/p'
 }
 
 holds_data() {
-    [ -e "$2" ] && is_replicated "$2" &&
-        ! has_replaced "$(vital_settings | value_of "$1")" "$2" 2>/dev/null
-}
-
-# Firebird follows a changed alias at once. The database $1 that the alias names now has replaced $2
-# only if it was written last, after that change, and through no other alias.
-has_replaced() {
-    is_replicated "$1" && ! accepted_settings | cut -d ' ' -f 3- | grep -qxF -- "$1" &&
-        [ -n "$(find -H "$1" -newer "$2" -newer "$FIREBIRD_ETC/databases.conf")" ]
+    [ -e "$2" ] && is_replicated "$2"
 }
 
 shuts_clients_out() {
     ! covers_virtual_ip "$(setting RemoteBindAddress '*')"
 }
 
-change_setting() {
-    case $1 in
-        Remote*) set_in_files "$1" "${2:+$1 = $2}" "$FIREBIRD_ETC/firebird.conf" ;;
-        *) set_in_files "$1" "$1 = $2" "$FIREBIRD_ETC/databases.conf" ;;
-    esac
-}
+change_setting() (
+    case $1 in Remote* | SecurityDatabase) top=firebird.conf ;; *) top=databases.conf ;; esac
+    line=${2:+$1 = $2}
+    block=$(accepted "$1{}" | tr '|' '\n')
+    settings_of $top | cut -d = -f 1 | grep -qixF -- "$1" || line=$line${block:+
+$block}
+    files=$(lines_of "$FIREBIRD_ETC/$top" 8 | sed -n 's/^@//p')
+    export KEEPS_BRACES=yes
+    IFS='
+'
+    # shellcheck disable=SC2086 # a list of files
+    set_in_files "$1" "$line" ${files:-"$FIREBIRD_ETC/$top"}
+)
 
-# Fails if a database is no longer replicated, and otherwise notes where the databases are. An alias
-# that was added since the last `module config` does not hold the other databases back.
-follow_aliases() {
-    [ -e "$ACCEPTED" ] || return 0
+# Notes where the databases are, because a running Firebird follows a changed alias at once. Fails if
+# an alias has lost its database, so that a restart restores it. An alias that was added since the
+# last `module config` does not hold the other databases back.
+while_running() {
+    look_at_server && [ -e "$ACCEPTED" ] || return 0
+    all=$(vital_settings)
     accepted_settings | while read -r kind alias path; do
-        now=$(vital_settings | value_of "$alias")
-        [ "$kind" != data ] || [ "${now:-$path}" = "$path" ] || insist_on_replicated "$now"
+        [ "$kind" = data ] || continue
+        now=$(printf '%s\n' "$all" | value_of "$alias")
+        [ "${now:-$path}" != "$path" ] || continue
+        insist_on_replicated "$now"
+        [ -e "$now" ] || ! [ -e "$path" ] || fail "$alias names $now, which does not exist"
     done || exit 1
     note_places
 }
@@ -75,18 +107,18 @@ follow_aliases() {
 before_start() {
     look_at_server || return 0
     restore_settings
-    follow_aliases
+    while_running
 }
 
 # Logs in with an account that does not exist. To reject the login, the server must read its
 # security database. Firebird delays failed logins that are less than 8 s apart, so the checker's
 # interval is longer than that.
 application_answers() {
-    follow_aliases
     host=$(setting RemoteBindAddress localhost)
     case $host in *:*) host="[$host]" ;; esac
-    said=$(in_time "$ISQL" -q -user havre_checker -password none \
-        "$host/$(setting RemoteServicePort 3050):havre_checker" </dev/null 2>&1)
+    port=$(in_effect RemoteServicePort "$(setting RemoteServicePort 3050)")
+    said=$(in_time "$ISQL" -q -user havre_checker -password none "$host/$port:havre_checker" \
+        </dev/null 2>&1)
     case $?:$said in
         124:*) return 1 ;;
         *'Unable to complete network request'*) echo "no connection to $host" && return 1 ;;

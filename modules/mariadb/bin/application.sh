@@ -78,8 +78,9 @@ option_files() {
 }
 
 change_setting() (
+    groups='mysqld|server|client-server|galera|mariadbd?'
     # shellcheck disable=SC2034 # for settings.sh
-    SETTING_GROUPS='^.(mysqld|server|client-server|mariadbd?)(-[0-9.]+)?]' FIRST_GROUP='[mysqld]
+    SETTING_GROUPS="^.($groups)(-$VERSION)?]" FIRST_GROUP='[mysqld]
 '
     files=$(option_files "${MYSQL_CONF:-/etc/my.cnf}" 4
         [ -n "${MYSQL_CONF:-}" ] || option_files /etc/mysql/my.cnf 4)

@@ -116,11 +116,12 @@ before_start() {
 # The client also succeeds if the reply is NOAUTH, LOADING or BUSY.
 application_answers() {
     look_at_server || return 0
+    port=$(in_effect port "$(setting port 6379)")
     if [ -n "$(setting unixsocket)" ]; then
         set -- -s "$(setting unixsocket)"
-    elif [ "$(setting port)" != 0 ]; then
+    elif [ "$port" != 0 ]; then
         host=$(setting bind '*' | sed 's/ .*//; s/^-//; s/^\*$/127.0.0.1/; s/^::\*$/::1/')
-        set -- -h "$host" -p "$(setting port 6379)"
+        set -- -h "$host" -p "$port"
     else
         return 0
     fi

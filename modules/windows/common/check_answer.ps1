@@ -3,7 +3,7 @@
 
 try {
     $services = Get-ModuleService
-    Invoke-Part Publish-Place $services
+    Invoke-Part Register-Alias $services
     Invoke-Part Assert-Answer $services
 } catch {
     "$_"

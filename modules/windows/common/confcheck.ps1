@@ -6,7 +6,12 @@ $lines = @(
     $findings = @(& "${env:SAFE}havre.exe" application confcheck)
     if ($LASTEXITCODE -ne 0) { $script:Refusals++ }
     $findings -replace '^(?!.*: warning: )', 'error: ' -replace '^(.*): warning: ', 'warning: $1: '
-    try { Invoke-Part Assert-Node (Get-ModuleService) } catch { Deny-Node $_ }
+    try {
+        Invoke-Part Assert-Node (Get-ModuleService)
+        if (-not $Refusals) { Invoke-Part Write-SameSetting (Get-ModuleService) }
+    } catch {
+        Deny-Node $_
+    }
 )
 # The errors come last, because Havre shows only the last lines of a failed script.
 $lines -notlike 'error:*'

@@ -1,10 +1,24 @@
 # Firebird 3 or later. See services.ps1.
 $Title, $Pattern = 'Firebird 3 or later', '^firebird\.exe$'
 
+# Returns the lines of a file and of the files that it includes, without comments, quotes and spare
+# blanks. A line "@PATH" precedes each file.
+function Read-Line([object] $Service, [string] $Path, [int] $Depth = 0) {
+    "@$Path"
+    $lines = @(Read-File $Path) -replace '#.*|"' -replace '\s*=\s*', '=' -split '(\{)\s*$'
+    foreach ($line in $lines | ForEach-Object Trim | Where-Object { $_ }) {
+        if ($line -notmatch '^include\s+(.*)') { $line; continue }
+        $name = $Matches[1] -replace '^\$\(this\)[\\/]?'
+        $name = $name -replace '^\$\((root|dir_conf)\)', "$($Service.Folder.Replace('$', '$$'))/"
+        $pattern = (Join-Relative ($Path -replace '[\\/][^\\/]*$') $name) -replace '[][]', '`$0'
+        $files = if ($Depth -lt 8) { Get-Item $pattern -ErrorAction SilentlyContinue }
+        foreach ($file in $files) { Read-Line $Service $file.FullName ($Depth + 1) }
+    }
+}
+
 # Returns the settings of a file in Firebird's folder, as NAME=VALUE.
 function Read-Setting([object] $Service, [string] $File) {
-    @(Read-File "$($Service.Folder)/$File") -replace '#.*|"' -match '=' -replace '\s*=\s*', '=' |
-        ForEach-Object Trim
+    @(Read-Line $Service "$($Service.Folder)/$File") -match '^[^@].*='
 }
 
 function Get-Setting([object] $Service, [string] $Name, [string] $Usual) {
@@ -75,12 +89,14 @@ function Assert-Node([object] $Service) {
     }
 }
 
-# The places of the data are the aliases in databases.conf, and the security database.
+# The block of settings that may follow an alias is noted as "ALIAS{}", with | between its lines.
 function Get-VitalSetting([object] $Service) {
-    $aliases = @(Read-Setting $Service databases.conf) -notlike 'SecurityDatabase=*'
-    foreach ($line in $aliases -match '^[^=]*=([a-z]:|[\\/])') {
-        $alias, $path = $line -split '=', 2
-        Format-Setting data $alias $path
+    $lines = @(Read-Line $Service "$($Service.Folder)/databases.conf") -notlike '@*' -join '|'
+    foreach ($found in [regex]::Matches($lines, '([^|=]+)=([^|]*)(?:\|(\{.*?\|\}))?')) {
+        $alias, $path, $block = 1..3 | ForEach-Object { $found.Groups[$_].Value }
+        if ($path -notmatch '^([a-z]:|[\\/])') { continue }
+        Format-Setting alias $alias $path
+        if ($block) { Format-Setting note "$alias{}" $block }
     }
     Format-Setting data SecurityDatabase (Get-Setting $Service SecurityDatabase)
     Format-Setting port RemoteServicePort (Get-Setting $Service RemoteServicePort 3050)
@@ -89,21 +105,19 @@ function Get-VitalSetting([object] $Service) {
 
 function Edit-VitalSetting([object] $Service, [string] $Name, [string] $Value) {
     $isAlias = $Name -notin 'SecurityDatabase', 'RemoteServicePort', 'RemoteBindAddress'
-    $file = if ($isAlias) { 'databases.conf' } else { 'firebird.conf' }
+    $top = "$($Service.Folder)/$(if ($isAlias) { 'databases.conf' } else { 'firebird.conf' })"
+    $lines, $pattern = @(Read-Line $Service $top), [regex]::Escape($Name)
     $line = if ($Value) { "$Name = $Value" }
-    Edit-File "$($Service.Folder)/$file" ([regex]::Escape($Name)) $line
+    if ($lines -match "^$pattern=") {
+        foreach ($file in $lines -like '@*') { Edit-Line $file.Substring(1) $pattern $line }
+    } else {
+        $block = (Find-Setting (Get-AcceptedSetting $Service) "$Name{}").Value
+        Add-Line $top "$line|$block".TrimEnd('|').Replace('|', "`r`n")
+    }
 }
 
-# Firebird follows a changed alias at once. The database that the alias names now is the current
-# one only if it was written last, after that change, and through no other alias.
 function Test-Data([object] $Service, [string] $Name, [string] $Place) {
-    if (-not (Test-Path -LiteralPath $Place)) { return $false }
-    $used = "$((Find-Setting (Get-VitalSetting $Service) $Name).Value)"
-    $known = @(Get-AcceptedSetting $Service).Value
-    if (-not (Test-Replicated $used) -or $used -in $known) { return $true }
-    $written = [IO.File]::GetLastWriteTimeUtc($used)
-    $written -le [IO.File]::GetLastWriteTimeUtc($Place) -or
-        $written -le [IO.File]::GetLastWriteTimeUtc("$($Service.Folder)/databases.conf")
+    $Place -and (Test-Path -LiteralPath $Place)
 }
 
 function Test-ShutOut([object] $Service) {
@@ -113,12 +127,12 @@ function Test-ShutOut([object] $Service) {
 # Logs in with an account that does not exist. To reject the login, the server must read its
 # security database.
 function Assert-Answer([object] $Service) {
-    Register-Place $Service
     # Unlike Linux, Windows cannot connect to the address that means "all addresses".
     $address = Get-Setting $Service RemoteBindAddress localhost
     $address = $address -replace '^0\.0\.0\.0$', '127.0.0.1' -replace '^[0:]+$', '::1'
     $address = $address -replace '^.*:.*', '[$0]'
-    $place = "$address/$(Get-Setting $Service RemoteServicePort 3050):havre_checker"
+    $port = Get-PortInEffect $Service (Get-Setting $Service RemoteServicePort 3050)
+    $place = "$address/${port}:havre_checker"
     $said = Invoke-Program "$($Service.Folder)/isql.exe" '-q', '-user', 'havre_checker',
         '-password', 'none', $place
     if ($null -eq $said.Code -or $said.Lines -match 'Unable to complete network request') {

@@ -16,7 +16,7 @@ function Get-Server([object] $Service) {
 
     $file = @($Service.Arguments -like '--defaults-file=*')
     $path = "$file" -replace '^[^=]*='
-    $server.File = if ($path) { $path } else { "$($Service.Folder)/../my.ini" }
+    $server.File = $path
     # MariaDB's installer puts my.ini into the data directory, which only the primary has.
     $server.IsShared = $path -and (Test-Replicated $path)
     $server.IsAbsent = $server.IsShared -and -not (Test-Path -LiteralPath $path)
@@ -101,7 +101,7 @@ function Assert-Node([object] $Service) {
 
     # These options determine how the data files are found and read.
     if (-not $server.IsShared) {
-        foreach ($name in 'datadir', 'log_bin', 'lower_case_table_names', 'innodb_page_size') {
+        foreach ($name in 'log_bin', 'lower_case_table_names', 'innodb_page_size') {
             Write-Same "$name in my.ini" (Get-Setting $server $name).ToLowerInvariant()
         }
     }
@@ -120,28 +120,50 @@ function Assert-Node([object] $Service) {
     }
 }
 
-# A replicated my.ini cannot differ between the nodes.
+# The settings of a replicated my.ini cannot differ between the nodes, so only its use is restored.
 function Get-VitalSetting([object] $Service) {
     $server = Get-Server $Service
-    if ($server.IsShared) { return }
-    Format-Setting data datadir (Get-DataDirectory $Service $server)
-    foreach ($row in 'port port 3306', 'flush innodb_flush_log_at_trx_commit 1',
+    if ($server.IsShared) { Format-Setting data defaults-file $server.File }
+    if ($server.IsAbsent) { return }
+    foreach ($row in 'data datadir', 'port port 3306', 'flush innodb_flush_log_at_trx_commit 1',
         "flush sync_binlog $([int] ($server.Product -eq 'MySQL'))", 'access skip_networking 0',
         'access bind_address *') {
         $kind, $name, $usual = -split $row
-        Format-Setting $kind $name (Get-Setting $server $name $usual)
+        $value = Get-Setting $server $name $usual
+        if ($kind -eq 'data') { $value = Get-DataDirectory $Service $server }
+        if ($server.IsShared) { $kind = 'note' }
+        Format-Setting $kind $name $value
     }
 }
 
 function Edit-VitalSetting([object] $Service, [string] $Name, [string] $Value) {
-    $own = [regex]::Escape($Service.Name)
-    $groups = "^((mysqld|server|client-server|mariadbd?)(-[\d.]+)?|$own)$"
-    $old = "(loose[-_])?$($Name.Replace('_', '[-_]'))"
-    Edit-File (Get-Server $Service).File $old "$Name = `"$Value`"" $groups '[mysqld]'
+    $option = "(loose[-_])?$($Name.Replace('_', '[-_]'))"
+    $argument = " (`"--$option(=[^`"]*)?`"|--$option(=(`"[^`"]*`"|\S)*)?)(?=\s|$)"
+    if ($Name -eq 'defaults-file') {
+        Edit-Command $Service $argument ''
+        # The server accepts this option only as its first argument.
+        $afterProgram = "(?<=^\s*`"?$([regex]::Escape($Service.Program))`"?)(?=\s|$)"
+        return Edit-Command $Service $afterProgram " `"--$Name=$Value`""
+    }
+    if ($Service.Arguments -match "^--$option(=|$)") {
+        return Edit-Command $Service $argument " `"--$Name=$Value`""
+    }
+    $server, $line = (Get-Server $Service), "$Name = `"$Value`""
+    $file = if ($server.File) { $server.File } else { "$($Service.Folder)/../my.ini" }
+    $own = if ($Service.Name -ne 'MySQL') { "|$([regex]::Escape($Service.Name))" }
+    $groups = "^((mysqld|server|client-server|galera|mariadbd?)(-$($server.Version))?$own)$"
+    Edit-Line $file $option $line $groups
+    # The setting may be missing, or come from an included file.
+    if ((Get-Setting (Get-Server $Service) $Name) -ne $Value) { Add-Line $file "[mysqld]`r`n$line" }
 }
 
 function Test-Data([object] $Service, [string] $Name, [string] $Place) {
-    Test-Path -LiteralPath "$Place/mysql"
+    Test-Path -LiteralPath $(if ($Name -eq 'datadir') { "$Place/mysql" } else { $Place })
+}
+
+function Assert-Start([object] $Service) {
+    $server = Get-Server $Service
+    if (-not $server.IsAbsent) { Assert-Kept (Get-DataDirectory $Service $server) }
 }
 
 function Test-ShutOut([object] $Service) {
@@ -159,8 +181,9 @@ function Assert-Answer([object] $Service) {
     if ($address -in '', '*', '0.0.0.0', '::') { $address = '127.0.0.1' }
     $admin = "$($Service.Folder)/mariadb-admin.exe"
     if (-not (Test-Path -LiteralPath $admin)) { $admin = "$($Service.Folder)/mysqladmin.exe" }
+    $port = Get-PortInEffect $Service (Get-Setting $server port 3306)
     $said = Invoke-Program $admin '--no-defaults', '--protocol=TCP', "--host=$address",
-        "--port=$(Get-Setting $server port 3306)", '--user=havre_checker', 'ping'
+        "--port=$port", '--user=havre_checker', 'ping'
     if ($null -eq $said.Code -or $said.Lines -match "Can't connect|Lost connection") {
         throw "$($server.Product) does not answer: $($said.Lines)"
     }

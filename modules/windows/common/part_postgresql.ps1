@@ -75,9 +75,7 @@ function Get-VitalSetting([object] $Service) {
 }
 
 function Edit-VitalSetting([object] $Service, [string] $Name, [string] $Value) {
-    $key = "SYSTEM\CurrentControlSet\Services\$($Service.Name)"
-    $option = " -D `"$($Value.Replace('$', '$$'))`""
-    Edit-Key $key ImagePath ((Get-Key $key).ImagePath -creplace ' -D ("[^"]*"|\S+)', $option)
+    Edit-Command $Service ' -D ("[^"]*"|\S+)' " -D `"$Value`""
 }
 
 function Test-Data([object] $Service, [string] $Name, [string] $Place) {

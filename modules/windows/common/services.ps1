@@ -15,6 +15,8 @@
 $ServiceLimitS = if ($env:SERVICE_LIMIT_S) { [int] $env:SERVICE_LIMIT_S } else { 270 }
 # A checker may run for 60 s, which leaves room for two probes.
 $AnswerLimitS = if ($env:ANSWER_LIMIT_S) { [int] $env:ANSWER_LIMIT_S } else { 25 }
+# This file exists from a successful start until the stop.
+$Started = "$env:SAFEUSERVAR/application-was-started"
 
 function Split-List([string] $Text) {
     $Text.Split(',') | ForEach-Object Trim | Where-Object { $_ }

@@ -1,6 +1,7 @@
 # Keeps an application's vital settings as they were at the last `module config`, because they are
 # not replicated. modules/common/settings.sh explains the kinds of settings, and when each is
-# restored. A part defines these functions, which receive its service:
+# restored. The kind alias is like data, but a running server follows a change at once.
+# A part defines these functions, which receive its service:
 #   Get-VitalSetting        returns the settings, each made by Format-Setting
 #   Edit-VitalSetting N V   gives the setting N the value V
 #   Test-Data N V           returns whether the data are still at the accepted place V
@@ -29,11 +30,9 @@ function Write-File([string] $Path, [byte[]] $Bytes) {
     } finally {
         $stream.Dispose()
     }
-    if (Test-Path -LiteralPath $Path) {
-        [IO.File]::Replace("$Path.havre", $Path, [NullString]::Value)
-    } else {
-        [IO.File]::Move("$Path.havre", $Path)
-    }
+    if (-not (Test-Path -LiteralPath $Path)) { return [IO.File]::Move("$Path.havre", $Path) }
+    ([IO.FileInfo] $Path).IsReadOnly = $false
+    [IO.File]::Replace("$Path.havre", $Path, [NullString]::Value)
 }
 
 function Write-Table([string] $Path, [object[]] $Settings) {
@@ -51,11 +50,29 @@ function Find-Setting([object[]] $Settings, [string] $Name) {
 
 function Save-Setting([object] $Service) {
     if (-not (Test-Path function:Get-VitalSetting)) { return }
+    Remove-Item -LiteralPath "$(Get-AcceptedFile $Service).places" -ErrorAction SilentlyContinue
     $settings = @(Get-VitalSetting $Service)
     if ($settings.Kind -contains 'access' -and (Test-ShutOut $Service)) {
         $settings = @($settings | Where-Object Kind -NE access)
     }
     Write-Table (Get-AcceptedFile $Service) $settings
+}
+
+# Makes `module config` refuse nodes that would open different data, or listen on different ports.
+function Write-SameSetting([object] $Service) {
+    if (-not (Test-Path function:Get-VitalSetting)) { return }
+    foreach ($setting in Get-VitalSetting $Service | Where-Object Kind -In data, port) {
+        $value = (ConvertTo-PlainPath $setting.Value).TrimEnd('\')
+        Write-Same "$($setting.Name) of $($Service.Name)" $value
+    }
+}
+
+# Returns the accepted port, or else $Present. A running server still has that port, whatever was
+# edited since its start.
+function Get-PortInEffect([object] $Service, [string] $Present) {
+    $port = Read-Table (Get-AcceptedFile $Service) | Where-Object Kind -EQ port
+    $isKept = $port -and (Get-VitalSetting $Service | Where-Object Kind -EQ port)
+    if ($isKept) { $port.Value } else { $Present }
 }
 
 # Returns the accepted settings, with the places of data that were moved since then.
@@ -64,8 +81,9 @@ function Get-AcceptedSetting([object] $Service) {
     $isNewer = [IO.File]::GetLastWriteTimeUtc($places) -gt [IO.File]::GetLastWriteTimeUtc($accepted)
     $moved = @(if ($isNewer) { Read-Table $places })
     foreach ($setting in Read-Table $accepted) {
-        $place = if ($setting.Kind -eq 'data') { Find-Setting $moved $setting.Name }
-        if ($place) { Format-Setting data $setting.Name $place.Value } else { $setting }
+        $place = Find-Setting $moved $setting.Name
+        if ($place) { $setting.Value = $place.Value }
+        $setting
     }
 }
 
@@ -73,10 +91,13 @@ function Restore-Setting([object] $Service) {
     $remedy = "havre module config -m $env:SAFEMODULE"
     foreach ($wanted in Get-AcceptedSetting $Service) {
         $name, $value = $wanted.Name, $wanted.Value
-        $present = "$((Find-Setting (Get-VitalSetting $Service) $name).Value)"
-        if ($present -eq $value) { continue }
+        $found = Find-Setting (Get-VitalSetting $Service) $name
+        $present = "$($found.Value)"
+        if ($present -eq $value -or $found.Kind -eq 'note') { continue }
         $isVital = switch ($wanted.Kind) {
-            data { (Test-Replicated $value) -and (Test-Data $Service $name $value) }
+            { $_ -in 'data', 'alias' } {
+                (Test-Replicated $value) -and (Test-Data $Service $name $value)
+            }
             port { $true }
             flush { $value -in '1', '3' -and $present -notin '1', '3' }
             access { Test-ShutOut $Service }
@@ -91,25 +112,44 @@ function Restore-Setting([object] $Service) {
         ("warning: $name had changed to `"$present`" on this node, and was restored. To keep " +
             "such a change, follow it with: $remedy")
     }
-    Register-Place (Get-InstalledService $Service.Name)
+    if (-not (Test-Path -LiteralPath (Get-AcceptedFile $Service))) { return }
+    Assert-Start $Service
+    Remove-Item -LiteralPath "$(Get-AcceptedFile $Service).places" -ErrorAction SilentlyContinue
+    Register-Place $Service data, alias
 }
 
-# Notes where the application uses its data now, and throws if they are no longer replicated.
-function Register-Place([object] $Service) {
-    Remove-Item -LiteralPath "$(Get-AcceptedFile $Service).places" -ErrorAction SilentlyContinue
-    $accepted = @(Get-AcceptedSetting $Service | Where-Object Kind -EQ data)
-    if (-not $accepted) { return }
-    $present, $hasMoved = @(Get-VitalSetting $Service), $false
-    foreach ($place in $accepted) {
+# A part may replace this function, to throw if the service must not start.
+function Assert-Start([object] $Service) {}
+
+function Assert-Kept([string] $Place) {
+    if (-not (Test-Replicated $Place)) {
+        throw "this node's settings put the data into $Place, which is not replicated"
+    }
+}
+
+# Notes where the settings of these $Kinds put the data now. Throws if the data would not be found
+# there, or are no longer replicated.
+function Register-Place([object] $Service, [string[]] $Kinds) {
+    $accepted = @(Get-AcceptedSetting $Service | Where-Object Kind -In data, alias)
+    $watched = @($accepted | Where-Object Kind -In $Kinds)
+    $present, $hasMoved = @(if ($watched) { Get-VitalSetting $Service }), $false
+    foreach ($place in $watched) {
         $used = (Find-Setting $present $place.Name).Value
         if (-not $used -or $used -eq $place.Value) { continue }
-        if (-not (Test-Replicated $used)) {
-            throw "this node's settings put the data into $used, which is not replicated"
+        Assert-Kept $used
+        $isLost = -not (Test-Data $Service $place.Name $used)
+        if ($isLost -and (Test-Data $Service $place.Name $place.Value)) {
+            throw "$($place.Name) names $used, which holds no data"
         }
         $place.Value, $hasMoved = $used, $true
     }
     if ($hasMoved) { Write-Table "$(Get-AcceptedFile $Service).places" $accepted }
     Publish-Place $Service
+}
+
+# The checker and the stop call this function.
+function Register-Alias([object] $Service) {
+    Register-Place $Service alias
 }
 
 # A failure does not stop the application, because a failover would lead to the old place. The
@@ -136,24 +176,42 @@ function Test-VirtualAddress([string] $List) {
     })
 }
 
-# Replaces the lines that match $Old with $Line, and keeps them as comments. If there are none,
-# $Line is appended after $Header. In a file with [groups], only those that match $Groups count.
-function Edit-File([string] $Path, [string] $Old, [string] $Line, [string] $Groups,
-    [string] $Header) {
-    # Latin-1 keeps every byte of the other lines, whatever their encoding.
+# Passes the lines of a file to $Edit, and writes what it returns if that differs. Latin-1 keeps every
+# byte, whatever the encoding. $Edit also receives $Line, encoded like the file.
+function Edit-File([string] $Path, [string] $Line, [scriptblock] $Edit) {
     $latin1 = [Text.Encoding]::GetEncoding(28591)
-    $Line = $latin1.GetString([Text.Encoding]::Default.GetBytes($Line))
     $text = if (Test-Path -LiteralPath $Path) { $latin1.GetString([IO.File]::ReadAllBytes($Path)) }
-    $isOwn, $isSet = $true, $false
-    $lines = @(foreach ($each in "$text".TrimEnd("`r", "`n") -split '\r?\n') {
-        if ($each -match '^(?:\xEF\xBB\xBF)?\s*\[(.*?)\]') { $isOwn = $Matches[1] -match $Groups }
-        if (-not $isOwn -or $each -notmatch "^\s*(?:$Old)\s*(=|#|$)") { $each; continue }
-        "# Replaced by Havre: $each"
-        $Line
-        $isSet = $true
-    })
-    if (-not $isSet) { $lines += $Header, $Line }
-    Write-File $Path $latin1.GetBytes(($lines -join "`r`n") + "`r`n")
+    $mark = [regex]::Match("$text", '^\xEF\xBB\xBF').Value
+    $encoding = if ($mark) { [Text.Encoding]::UTF8 } else { [Text.Encoding]::Default }
+    $old = "$text".Substring($mark.Length).TrimEnd("`r", "`n") -split '\r?\n'
+    $new = @(& $Edit $old $latin1.GetString($encoding.GetBytes($Line))) -join "`r`n"
+    if ($new -cne ($old -join "`r`n")) { Write-File $Path $latin1.GetBytes("$mark$new`r`n") }
+}
+
+function Add-Line([string] $Path, [string] $Line) {
+    Edit-File $Path $Line { param($Lines, $New) $Lines; $New }
+}
+
+# Replaces the lines that set $Name with $Line, and keeps them as comments. $Name is a pattern. In a
+# file with [groups], only those that match $Groups count.
+function Edit-Line([string] $Path, [string] $Name, [string] $Line, [string] $Groups) {
+    Edit-File $Path $Line {
+        param($Lines, $New)
+        $isOwn = $true
+        foreach ($each in $Lines) {
+            if ($each -match '^\s*\[(.*?)\]') { $isOwn = $Matches[1] -match $Groups }
+            if (-not $isOwn -or $each -notmatch "^\s*(?:$Name)\s*(=|#|$)") { $each; continue }
+            "# Replaced by Havre: $each"
+            $New
+            if ($each -match '^[^#]*\{\s*(#.*)?$') { '{' }
+        }
+    }
+}
+
+# Replaces what matches $Old in the service's command with the text $New.
+function Edit-Command([object] $Service, [string] $Old, [string] $New) {
+    $key = "SYSTEM\CurrentControlSet\Services\$($Service.Name)"
+    Edit-Key $key ImagePath ((Get-Key $key).ImagePath -creplace $Old, $New.Replace('$', '$$'))
 }
 
 function Edit-Key([string] $Path, [string] $Name, [object] $Value) {

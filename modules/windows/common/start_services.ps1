@@ -3,6 +3,7 @@
 . "$PSScriptRoot\services.ps1"
 
 try {
+    [IO.File]::Delete($Started)
     foreach ($name in Split-List $env:SERVICES) {
         Invoke-Part Restore-Setting (Get-InstalledService $name)
         & "${env:SAFE}havre.exe" application start "--services=$name"
@@ -13,4 +14,5 @@ try {
     "$_"
     exit 1
 }
+$null = New-Item -Force $Started -ErrorAction SilentlyContinue
 exit 0
