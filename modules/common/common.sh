@@ -23,6 +23,12 @@ in_time() {
     return $(($1 == 137 ? 124 : $1))
 }
 
+# Ends a checker if a probe's status $1 says that its program is missing or not executable. $2 is
+# the probe's output. Havre then takes the application's state for unknown, and does not restart it.
+end_unless_probed() {
+    case $1 in 126 | 127) say "cannot probe: ${2:-a program is missing}" && exit 1 ;; esac
+}
+
 # Prints the items of a comma-separated list, one per line.
 items_of() {
     printf '%s\n' "$1" | tr ',' '\n' | sed 's/^[[:space:]]*//; s/[[:space:]]*$//; /^$/d'
@@ -54,7 +60,7 @@ web_server_answers() {
     case $1 in *:*) set -- "[$1]" "$2" ;; esac
     curl -q -gsS -o /dev/null --noproxy '*' -m "$ANSWER_LIMIT_S" -A havre-checker \
         -X OPTIONS --request-target '*' "http://$1:$2/"
-    case $? in 7 | 28) return 1 ;; esac
+    case $? in 7 | 28) return 1 ;; 126 | 127) return 127 ;; esac
 }
 
 # Repeats the command $2... until it succeeds, for up to $1 seconds.

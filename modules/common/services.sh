@@ -19,8 +19,7 @@ HUNG_LIMIT_S=${HUNG_LIMIT_S:-20}
 # This file exists while the application does not respond to the checker.
 # shellcheck disable=SC2034 # for the scripts
 SILENCE=${SAFEUSERVAR:-/run}/application-is-silent
-# This file exists from a successful before_start until the stop.
-# shellcheck disable=SC2034 # for the scripts
+# This file exists from a successful before_start until the stop. It names the last known start.
 STARTED=${SAFEUSERVAR:-/run}/application-was-started
 
 in_order() {
@@ -153,6 +152,21 @@ service_is_active() {
 # Succeeds if the service $1 is stopped. Fails if it is still starting or stopping.
 service_is_gone() {
     case $(service_state "$1") in inactive | failed) ;; *) return 1 ;; esac
+}
+
+# Prints an ID that changes with each start of the first service.
+start_id() {
+    ! with_systemd || unit_property InvocationID "$(in_order | head -n 1)"
+}
+
+note_start() {
+    start_id >"$STARTED"
+}
+
+# Succeeds if an administrator, a package or systemd has started the service since `note_start`.
+was_started_by_others() {
+    [ -s "$STARTED" ] && id=$(start_id) && [ -n "$id" ] && [ "$id" != "$(cat "$STARTED")" ] &&
+        service_is_active "$(in_order | head -n 1)"
 }
 
 # Succeeds if the service $1 starts at boot.

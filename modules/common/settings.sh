@@ -81,23 +81,49 @@ write_places() {
         sync "$0.new" && mv -- "$0.new" "$0" && sync "${0%/*}"' "$(places_file)" 2>/dev/null
 }
 
+# A start that Havre has not made has put the present settings into effect. Notes where it has put
+# the data in DATA, and fails if a restart must restore another setting.
 while_running() {
     ! [ -e "$ACCEPTED.places" ] || ! write_places <"$ACCEPTED.places" || rm -f -- "$ACCEPTED.places"
+    [ -e "$ACCEPTED" ] && was_started_by_others && look_at_server || return 0
+    insist_on_replicated "$DATA"
+    note_places
+    insist_on_durable
+    insist_on_accepted
+}
+
+insist_on_accepted() {
+    all=$(vital_settings)
+    while read -r kind vital wanted; do
+        [ "$kind" = data ] || ! must_be_restored </dev/null ||
+            fail "the server was started with another $vital"
+    done <"$ACCEPTED"
+    note_start
+}
+
+# An application.sh may override this function, to fail for settings that before_start corrects.
+insist_on_durable() {
+    :
+}
+
+# Compares the setting in kind, vital and wanted with the settings in all. Sets present.
+must_be_restored() {
+    present=$(printf '%s\n' "$all" | value_of "$vital")
+    [ "$present" != "$wanted" ] || return 1
+    case $kind in
+        data) holds_data "$vital" "$wanted" ;;
+        flush) case $wanted:$present in *:[13]) false ;; [13]:*) ;; *) false ;; esac ;;
+        secret) [ -z "$present" ] ;;
+        access) shuts_clients_out ;;
+        note) false ;;
+    esac
 }
 
 restore_settings() {
     [ -e "$ACCEPTED" ] || return 0
     all=$(vital_settings)
     while read -r kind vital wanted <&3; do
-        present=$(printf '%s\n' "$all" | value_of "$vital")
-        [ "$present" != "$wanted" ] || continue
-        case $kind in
-            data) holds_data "$vital" "$wanted" ;;
-            flush) case $wanted:$present in *:[13]) false ;; [13]:*) ;; *) false ;; esac ;;
-            secret) [ -z "$present" ] ;;
-            access) shuts_clients_out ;;
-            note) false ;;
-        esac || continue
+        must_be_restored || continue
         change_setting "$vital" "$wanted"
         look_at_server
         all=$(vital_settings)

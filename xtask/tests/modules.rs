@@ -333,6 +333,39 @@ fn the_checker_notes_the_place_of_moved_data_if_the_start_could_not() {
     assert!(node.read("data/.havre-data-places").starts_with(&format!("data dir {data}/new\n")));
 }
 
+#[test]
+fn the_checker_follows_a_start_that_havre_has_not_made_and_reports_a_missing_tool() {
+    havre_harness::need::programs(&["setpriv"]);
+    let systemctl = r#"case $* in
+        *InvocationID*) echo "$START" ;;
+        *ExecStart*) echo "{ argv[]=$SAFEUSERVAR/redis-server $REDIS_CONF ; }" ;;
+        *LoadState*) echo Id=redis ;;
+        is-active*) echo active ;;
+        esac"#;
+    let node =
+        CheckedNode::new(&[("systemctl", systemctl), ("redis-server", ""), ("redis-cli", "")]);
+    let (conf, data, files) = (node.path("redis.conf"), node.path("data"), node.path(""));
+    let run = |script: &str, start: &str, settings: &str| {
+        node.write("redis.conf", &format!("appendonly yes\nappendfsync always\n{settings}"));
+        let own = [("SERVICES", "redis"), ("SYSTEMD_RUNS", &files), ("REDIS_CONF", &conf)];
+        let script = format!(r#""${{0%/*}}/{script}" >"$SAFEUSERVAR/output" 2>&1 || echo error"#);
+        node.refusals("redis", &script, &[&own[..], &[("START", start)]].concat()).is_empty()
+    };
+    let (old, new) = (format!("dir {data}"), format!("dir {data}/new"));
+    assert!(run("postconfig", "", &old) && run("start_prim", "1", &old));
+    let places = Path::new(&data).join(".havre-data-places");
+    assert!(run("check_services", "1", &new) && !places.exists(), "the edit is not in effect");
+    assert!(run("check_services", "2", &new));
+    assert!(node.read("data/.havre-data-places").starts_with(&format!("data {new}\n")));
+    fs::create_dir_all(node.path("data/new/appendonlydir")).expect("the folder is writable");
+    for change in ["dir /opt", "bind 127.0.0.1", "appendfsync no"] {
+        assert!(!run("check_services", "3", &format!("{new}\n{change}")), "{change}");
+    }
+    fs::remove_file(node.path("redis-cli")).expect("it exists");
+    assert!(!run("check_services", "2", &new));
+    assert!(node.read("output").starts_with("cannot probe: "), "{}", node.read("output"));
+}
+
 const REDIS_STUB: &str = r#"server_commands() { echo "redis-server $REDIS_CONF"; }"#;
 
 #[test]

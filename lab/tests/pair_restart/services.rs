@@ -17,20 +17,23 @@ struct LoneNode {
 }
 
 impl LoneNode {
-    /// The module starts the service `app`. Its program `probe` needs the link `shell`.
+    /// The module starts the service `app`. Its program `probe` needs the link `shell`, and says
+    /// that it cannot probe while the file `no-tool` exists.
     fn new(restart: &str, checks: &str) -> Self {
         need::systemd();
         let directory = tempfile::tempdir().expect("a temporary directory");
         let (data, shell) = (directory.path().join("data"), directory.path().join("shell"));
         fs::create_dir(&data).expect("a new directory");
         symlink("/bin/sh", &shell).expect("links");
+        let lack = directory.path().join("no-tool");
+        let probe = format!("! [ -e {} ] || ! echo cannot probe: no tool", lack.display());
         let module = writer(&data);
         let user = format!(r#"{checks}<user><var name="SERVICES" value="absent, app"/>"#);
         let module = ModuleSpec {
             userconfig: module.userconfig.replace("<user>", &user),
             scripts: vec![
                 ("start_prim".into(), "#!/bin/sh\nsystemctl start app\n".into()),
-                ("probe".into(), format!("#!{}\n", shell.display())),
+                ("probe".into(), format!("#!{}\n{probe}\n", shell.display())),
             ],
             ..module
         };
@@ -86,13 +89,15 @@ fn a_service_that_dies_is_restarted_although_its_checker_cannot_run() {
     let node = LoneNode::new("no", &format!("<check>{checker}</check>"));
     node.start_daemon();
     node.serve();
-    fs::remove_file(node.directory.path().join("shell")).expect("it exists");
-    let is_unknown = || {
+    let is_unknown = |cause: &str| {
         let state = node.cluster.havre(0, &["state", "-v"]);
-        state.is_ok_and(|text| text.contains("cannot run its probe"))
+        state.is_ok_and(|text| text.contains(&format!("cannot run its probe: {cause}")))
     };
-    assert!(comes_true(is_unknown), "a running service proves nothing");
+    fs::write(node.directory.path().join("no-tool"), "").expect("writes");
+    assert!(comes_true(|| is_unknown("no tool")), "a running service proves nothing");
+    fs::remove_file(node.directory.path().join("shell")).expect("it exists");
+    assert!(comes_true(|| !is_unknown("no tool")));
     assert!(node.systemctl("stop app"));
-    assert!(comes_true(|| node.systemctl("is-active app")), "the service stays down");
-    assert!(comes_true(is_unknown));
+    assert!(comes_true(|| node.systemctl("-q is-active app")), "the service stays down");
+    assert!(comes_true(|| is_unknown("")));
 }

@@ -44,7 +44,25 @@ Add-Program $bin/mysqladmin.exe 'case $* in *--port=3306*) ;; *) echo Lost conne
 Add-Service MySQL80 "`"$bin/mysqld.exe`" `"--defaults-file=$ini`" MySQL80"
 Expect passes mariadb/check_answer ''
 
+# An administrator restarts the server on a copy, and then without durability.
+function Restart-Server([string[]] $Lines) {
+    Set-Content $ini (@('[mysqld]') + $Lines)
+    $global:Processes = @(@{ Path = "$bin/mysqld.exe"; StartTime = Get-Date })
+    $Installed.MySQL80.Status = 'Running'
+}
+Copy-Item -Recurse $data/new $data/copy
+Restart-Server "datadir=$data/copy"
+Expect passes mariadb/check_answer ''
+Restart-Server "datadir=$data/copy", 'sync_binlog=0'
+Expect fails mariadb/check_answer '*started with another sync_binlog'
+$global:Processes = @()
+Set-Content $ini '[mysqld]', "datadir=$data/new"
+Remove-Item $bin/mysqladmin.exe
+Expect passes mariadb/start_prim '*datadir had changed*warning: cannot probe: *'
+Expect fails mariadb/check_answer 'cannot probe: *mysqladmin.exe is missing'
+
 # The same server with a replicated my.ini.
+Add-Program $bin/mysqladmin.exe ''
 Set-Content $data/my.ini '[mysqld]', "datadir=$data/new", 'sync_binlog=0'
 $command = "`"$bin/mysqld.exe`" `"--defaults-file=$data/my.ini`" MySQL80"
 Add-Service MySQL80 $command

@@ -134,6 +134,6 @@ guest_has_ended() {
 
 guest_answers() {
     said=$(inspect '{{.Name}} {{.State.Status}} {{with .State.Health}}{{.Status}}{{end}}' \
-        $(cat "$NOTES/names")) || return 1
+        $(cat "$NOTES/names")) || return
     ! echo "$said" | grep -E ' (paused|running (unhealthy|starting))'
 }

@@ -88,9 +88,9 @@ $block}
     set_in_files "$1" "$line" ${files:-"$FIREBIRD_ETC/$top"}
 )
 
-# Notes where the databases are, because a running Firebird follows a changed alias at once. Fails if
-# an alias has lost its database, so that a restart restores it. An alias that was added since the
-# last `module config` does not hold the other databases back.
+# Notes where the databases are, because a running Firebird follows a changed alias at once. Fails
+# if an alias has lost its database, so that a restart restores it. An alias that was added since
+# the last `module config` does not hold the other databases back.
 while_running() {
     look_at_server && [ -e "$ACCEPTED" ] || return 0
     all=$(vital_settings)
@@ -102,6 +102,7 @@ while_running() {
         [ -e "$now" ] || ! [ -e "$path" ] || fail "$alias names $now, which does not exist"
     done || exit 1
     note_places
+    ! was_started_by_others || insist_on_accepted
 }
 
 before_start() {
@@ -121,6 +122,7 @@ application_answers() {
         </dev/null 2>&1)
     case $?:$said in
         124:*) return 1 ;;
+        126:* | 127:*) say "$said" && return 127 ;;
         *'Unable to complete network request'*) echo "no connection to $host" && return 1 ;;
     esac
 }

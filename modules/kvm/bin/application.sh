@@ -55,6 +55,7 @@ guest_has_ended() {
 
 guest_answers() {
     state=$(machine_state 2>&1)
+    case $? in 126 | 127) say "$state" && return 127 ;; esac
     case $state in
         running*) [ "${PROBE:-}" != agent ] || agent_answers ;;
         *)

@@ -93,6 +93,12 @@ restore_setting() {
     setting "$1" "$3" | grep -qix "$2" || fail "the server would lose keys: set $1 $2 for it"
 }
 
+insist_on_durable() {
+    [ "${ACCEPT_LOSS:-no}" = yes ] || ! has_append_only_file ||
+        printf '%s\n' "$(setting appendonly) $(setting appendfsync)" | grep -qix 'yes always' ||
+        fail "the server was started with settings that lose keys"
+}
+
 # Refuses a start that would lose keys. With `appendonly yes` the server loads only its append-only
 # file. If that file is missing, the server starts empty and later overwrites the snapshot. A
 # snapshot without keys is smaller than 97 bytes.

@@ -11,6 +11,7 @@ application_answers() {
     said=$(in_time smbclient -N -U % -I "$VIRTUAL_IP" -p "${PORT:-445}" \
         '//server/IPC$' -c exit </dev/null 2>&1)
     case $?:$said in
+        126:* | 127:*) say "$said" && return 127 ;;
         124:* | *NT_STATUS_IO_TIMEOUT* | *NT_STATUS_CONNECTION_REFUSED*)
             printf '%s\n' "$said"
             return 1

@@ -3,8 +3,10 @@
 
 try {
     $services = Get-ModuleService
-    Invoke-Part Register-Alias $services
+    # Havre reads only the first line of the output, so that line must give the cause of a failure.
+    $notes = Invoke-Part Register-Use $services
     Invoke-Part Assert-Answer $services
+    $notes
 } catch {
     "$_"
     exit 1

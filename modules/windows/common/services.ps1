@@ -74,7 +74,7 @@ function Invoke-Part([string] $Step, [object[]] $Services) {
 # $null if the time ran out.
 function Invoke-Program([string] $Path, [string[]] $Arguments, [string[]] $InputLines,
     [int] $LimitS = $AnswerLimitS) {
-    if (-not (Test-Path -LiteralPath $Path)) { throw "$Path is missing: repair the installation" }
+    if (-not (Test-Path -LiteralPath $Path)) { throw "cannot probe: $Path is missing" }
     # Within quotes, a backslash is special only before a quote.
     $quoted = $Arguments -replace '(\\+)("|$)', '$1$1$2' -replace '"', '\"' |
         ForEach-Object { "`"$_`"" }
@@ -105,6 +105,7 @@ function Wait-Answer([object] $Service, [scriptblock] $Probe) {
         try {
             return & $Probe $Service
         } catch {
+            if ("$_" -like 'cannot probe:*') { return "warning: $_" }
             $hasEnded = -not (Get-InstalledService $Service.Name).IsRunning
             if ($hasEnded -or $clock.Elapsed.TotalSeconds -ge $ServiceLimitS) { throw }
         }

@@ -87,22 +87,27 @@ function Get-AcceptedSetting([object] $Service) {
     }
 }
 
+# Returns whether the $Wanted setting has changed in a way that a start undoes.
+function Test-Harm([object] $Service, [object] $Wanted) {
+    $name, $value = $Wanted.Name, $Wanted.Value
+    $found = Find-Setting (Get-VitalSetting $Service) $name
+    if ("$($found.Value)" -eq $value -or $found.Kind -eq 'note') { return $false }
+    switch ($Wanted.Kind) {
+        { $_ -in 'data', 'alias' } {
+            (Test-Replicated $value) -and (Test-Data $Service $name $value)
+        }
+        port { $true }
+        flush { $value -in '1', '3' -and $found.Value -notin '1', '3' }
+        access { Test-ShutOut $Service }
+    }
+}
+
 function Restore-Setting([object] $Service) {
     $remedy = "havre module config -m $env:SAFEMODULE"
     foreach ($wanted in Get-AcceptedSetting $Service) {
+        if (-not (Test-Harm $Service $wanted)) { continue }
         $name, $value = $wanted.Name, $wanted.Value
-        $found = Find-Setting (Get-VitalSetting $Service) $name
-        $present = "$($found.Value)"
-        if ($present -eq $value -or $found.Kind -eq 'note') { continue }
-        $isVital = switch ($wanted.Kind) {
-            { $_ -in 'data', 'alias' } {
-                (Test-Replicated $value) -and (Test-Data $Service $name $value)
-            }
-            port { $true }
-            flush { $value -in '1', '3' -and $present -notin '1', '3' }
-            access { Test-ShutOut $Service }
-        }
-        if (-not $isVital) { continue }
+        $present = (Find-Setting (Get-VitalSetting $Service) $name).Value
         Edit-VitalSetting $Service $name $value
         $Service = Get-InstalledService $Service.Name
         if ("$((Find-Setting (Get-VitalSetting $Service) $name).Value)" -ne $value) {
@@ -147,9 +152,25 @@ function Register-Place([object] $Service, [string[]] $Kinds) {
     Publish-Place $Service
 }
 
-# The checker and the stop call this function.
-function Register-Alias([object] $Service) {
+# Notes the places that the running server uses. A start that Havre has not made has put all present
+# settings into effect, so this function throws if a restart must restore one of them.
+function Register-Use([object] $Service) {
     Register-Place $Service alias
+    $accepted = Get-AcceptedFile $Service
+    if (-not ([IO.File]::Exists($accepted) -and [IO.File]::Exists($Started))) { return }
+    $known = $Started, "$accepted.seen" | ForEach-Object { [IO.File]::GetLastWriteTime($_) } |
+        Sort-Object | Select-Object -Last 1
+    $program = ConvertTo-PlainPath $Service.Program
+    $newer = Get-Process -Name ($Service.File -replace '\.exe$') -ErrorAction SilentlyContinue |
+        Where-Object { $_.StartTime -gt $known -and (ConvertTo-PlainPath $_.Path) -eq $program }
+    if (-not $newer -or -not $Service.IsRunning) { return }
+    Assert-Start $Service
+    Register-Place $Service data, alias
+    foreach ($wanted in Get-AcceptedSetting $Service | Where-Object Kind -NotIn data, alias) {
+        if (-not (Test-Harm $Service $wanted)) { continue }
+        throw "the server was started with another $($wanted.Name)"
+    }
+    $null = New-Item -Force "$accepted.seen"
 }
 
 # A failure does not stop the application, because a failover would lead to the old place. The
@@ -176,8 +197,8 @@ function Test-VirtualAddress([string] $List) {
     })
 }
 
-# Passes the lines of a file to $Edit, and writes what it returns if that differs. Latin-1 keeps every
-# byte, whatever the encoding. $Edit also receives $Line, encoded like the file.
+# Passes the lines of a file to $Edit, and writes what it returns if that differs. Latin-1 keeps
+# every byte, whatever the encoding. $Edit also receives $Line, encoded like the file.
 function Edit-File([string] $Path, [string] $Line, [scriptblock] $Edit) {
     $latin1 = [Text.Encoding]::GetEncoding(28591)
     $text = if (Test-Path -LiteralPath $Path) { $latin1.GetString([IO.File]::ReadAllBytes($Path)) }

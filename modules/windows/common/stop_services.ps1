@@ -5,12 +5,12 @@
 $how = if ($args[0] -eq 'force') { 'kill' } else { 'stop' }
 if ($how -eq 'stop' -and (Test-Path -LiteralPath $Started)) {
     try {
-        [IO.File]::Delete($Started)
-        Invoke-Part Register-Alias (Get-ModuleService)
+        Invoke-Part Register-Use (Get-ModuleService)
     } catch {
         "warning: $_"
     }
 }
+Remove-Item -LiteralPath $Started -ErrorAction SilentlyContinue
 & "${env:SAFE}havre.exe" application $how
 $code = $LASTEXITCODE
 if ($code -eq 0 -or $how -eq 'kill') { Invoke-Part Complete-Stop (Get-ModuleService) }

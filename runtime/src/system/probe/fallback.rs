@@ -14,6 +14,10 @@ use havre_core::{
 use super::SystemProbes;
 use crate::{node::server::on_a_thread, system::watchdog::started_services};
 
+/// A failing checker program begins its output with these words if it lacks a tool of its own. The
+/// exit status precedes them in the finding.
+const CANNOT_PROBE: &str = ": cannot probe: ";
+
 pub(super) struct FallbackProbe {
     services: Vec<String>,
     /// The checkers whose action starts the services again.
@@ -35,24 +39,32 @@ impl FallbackProbe {
         }
     }
 
-    /// Turns an [`Unable`](Finding::Unable) into a failure if a service has stopped. Running
+    /// If the checker could not probe, returns a failure only if a service has stopped. Running
     /// services prove nothing, because the application may hang.
     pub(super) async fn refine<P: SystemProbes>(
         &self,
         checker: CheckerId,
         finding: Finding,
     ) -> Finding {
-        let Finding::Unable(why) = &finding else { return finding };
+        let Some(why) = inability_in(&finding) else { return finding };
         if !self.checkers.contains(&checker) {
-            return finding;
+            return Finding::Unable(why);
         }
         let services = self.services.clone();
         match on_a_thread(move || services.into_iter().find(|it| P::has_stopped(it))).await {
             Some(name) => {
                 Finding::Down(format!("{name} has stopped, and the checker cannot run: {why}"))
             }
-            None => finding,
+            None => Finding::Unable(why),
         }
+    }
+}
+
+fn inability_in(finding: &Finding) -> Option<String> {
+    match finding {
+        Finding::Unable(why) => Some(why.clone()),
+        Finding::Down(text) => text.split_once(CANNOT_PROBE).map(|(_, why)| why.to_owned()),
+        _ => None,
     }
 }
 
