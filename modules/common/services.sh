@@ -19,7 +19,7 @@ HUNG_LIMIT_S=${HUNG_LIMIT_S:-20}
 # This file exists while the application does not respond to the checker.
 # shellcheck disable=SC2034 # for the scripts
 SILENCE=${SAFEUSERVAR:-/run}/application-is-silent
-# This file exists from a successful before_start until the stop. It names the last known start.
+# This file exists from a successful before_start until the stop. It names the last checked start.
 STARTED=${SAFEUSERVAR:-/run}/application-was-started
 
 in_order() {
@@ -163,8 +163,9 @@ note_start() {
     start_id >"$STARTED"
 }
 
-# Succeeds if an administrator, a package or systemd has started the service since `note_start`.
-was_started_by_others() {
+# Succeeds if Havre, an administrator, a package or systemd has started the service since
+# `note_start`. The settings may have been edited just before that.
+has_started_anew() {
     [ -s "$STARTED" ] && id=$(start_id) && [ -n "$id" ] && [ "$id" != "$(cat "$STARTED")" ] &&
         service_is_active "$(in_order | head -n 1)"
 }

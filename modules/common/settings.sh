@@ -81,15 +81,23 @@ write_places() {
         sync "$0.new" && mv -- "$0.new" "$0" && sync "${0%/*}"' "$(places_file)" 2>/dev/null
 }
 
-# A start that Havre has not made has put the present settings into effect. Notes where it has put
-# the data in DATA, and fails if a restart must restore another setting.
+# Each start puts the present settings into effect, whoever makes it. Notes where it has put the
+# data in DATA, and fails if a restart must restore another setting.
 while_running() {
     ! [ -e "$ACCEPTED.places" ] || ! write_places <"$ACCEPTED.places" || rm -f -- "$ACCEPTED.places"
-    [ -e "$ACCEPTED" ] && was_started_by_others && look_at_server || return 0
-    insist_on_replicated "$DATA"
-    note_places
+    [ -e "$ACCEPTED" ] && has_started_anew && look_at_server || return 0
+    if ! has_kept_its_directory; then
+        insist_on_replicated "$DATA"
+        note_places
+    fi
     insist_on_durable
     insist_on_accepted
+}
+
+# Succeeds if DATA was edited only after the start. The servers work in their data directory.
+has_kept_its_directory() {
+    used=$(readlink "/proc/$(unit_property MainPID "$(in_order | head -n 1)")/cwd") &&
+        [ "$used" != "$(realpath -m -- "$DATA")" ] && is_replicated "$used"
 }
 
 insist_on_accepted() {

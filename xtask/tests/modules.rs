@@ -354,6 +354,7 @@ fn the_checker_follows_a_start_that_havre_has_not_made_and_reports_a_missing_too
     let (old, new) = (format!("dir {data}"), format!("dir {data}/new"));
     assert!(run("postconfig", "", &old) && run("start_prim", "1", &old));
     let places = Path::new(&data).join(".havre-data-places");
+    assert!(run("check_services", "1", &old));
     assert!(run("check_services", "1", &new) && !places.exists(), "the edit is not in effect");
     assert!(run("check_services", "2", &new));
     assert!(node.read("data/.havre-data-places").starts_with(&format!("data {new}\n")));

@@ -102,7 +102,7 @@ while_running() {
         [ -e "$now" ] || ! [ -e "$path" ] || fail "$alias names $now, which does not exist"
     done || exit 1
     note_places
-    ! was_started_by_others || insist_on_accepted
+    ! has_started_anew || insist_on_accepted
 }
 
 before_start() {
