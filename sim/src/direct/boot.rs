@@ -386,11 +386,7 @@ pub(super) fn module_config(setup: &ClusterSetup) -> ModuleConfig {
         PreferredHost::Node(host) => DefaultPrimary::Node(NodeId(u16::from(host.0))),
         PreferredHost::Last => DefaultPrimary::Last,
     };
-    service.maxloop = setup.restart_limit.maxloop;
-    service.loop_interval = setup.restart_limit.interval;
-    service.automatic_reboot = setup.restart_limit.reboot;
-    service.maxloop_retry = setup.restart_limit.retry;
-    service.on_start_failure = setup.restart_limit.on_start_failure;
+    setup.restart_limit.apply_to(service);
     config.rfs.take_if(|_| !setup.replicated);
     if let Some(site) = &setup.site {
         adopt_settings(&mut config, &site.config);

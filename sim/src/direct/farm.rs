@@ -378,7 +378,7 @@ pub(super) fn node_config(setup: &ClusterSetup, farm: &FarmSetup, host: HostId) 
     if !super::checks::checkers(setup).is_empty() {
         config.checks = setup.checks.clone();
     }
-    config.service.maxloop_retry = setup.restart_limit.retry;
+    setup.restart_limit.apply_to(&mut config.service);
     if let Some(site) = &setup.site {
         (config.service, config.user) = (site.config.service.clone(), site.config.user.clone());
         config.checks = site.config.checks.clone();

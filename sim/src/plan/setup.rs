@@ -3,7 +3,9 @@
 use std::{fmt, str::FromStr, time::Duration};
 
 use havre_core::{
-    config::module::{BarrierAcknowledgement, ChecksConfig, ModuleConfig, StartFailure},
+    config::module::{
+        BarrierAcknowledgement, ChecksConfig, ModuleConfig, ServiceConfig, StartFailure,
+    },
     ids::ModuleId,
 };
 
@@ -119,6 +121,16 @@ pub struct RestartLimitSetup {
     pub on_start_failure: StartFailure,
     /// The attribute `automatic_reboot`.
     pub reboot: bool,
+}
+
+impl RestartLimitSetup {
+    pub(crate) const fn apply_to(self, service: &mut ServiceConfig) {
+        service.maxloop = self.maxloop;
+        service.loop_interval = self.interval;
+        service.maxloop_retry = self.retry;
+        service.on_start_failure = self.on_start_failure;
+        service.automatic_reboot = self.reboot;
+    }
 }
 
 impl Default for RestartLimitSetup {
