@@ -118,6 +118,10 @@ service_stop() {
     timeout "$STOP_LIMIT_S" systemctl stop $(triggers "$1") "$1"
 }
 
+service_has_settled() {
+    case $(unit_property SubState "$1") in start*) return 1 ;; esac
+}
+
 service_kill() {
     if ! with_systemd; then
         service "$1" stop
@@ -236,7 +240,13 @@ while_running() {
 # Probes the application. If it does not respond, prints the reason and fails. An error reply counts
 # as a response. By default, the probe is the administrator's command in CHECK.
 application_answers() {
-    [ -z "${CHECK:-}" ] || in_time sh -c "$CHECK"
+    [ -n "${CHECK:-}" ] || return 0
+    said=$(in_time sh -c "$CHECK" 2>&1) && return
+    set -- $?
+    say "$said"
+    # A pipeline has the status of its last command, so only sh's message names a missing one.
+    ! say "$said" | grep -qE '^sh: (line )?[0-9]+: [^:]*: (command )?not found$' || return 127
+    return "$1"
 }
 
 # shellcheck source=/dev/null

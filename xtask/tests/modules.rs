@@ -227,31 +227,32 @@ fn mariadb_gets_its_data_and_its_clients_back_before_it_starts() {
     for change in [
         &format!("datadir = {data}/other"),
         "innodb_flush_log_at_trx_commit = 2",
+        "log_bin = binlog",
         "innodb_flush_log_at_trx_commit = 1\n[galera]\ninnodb_flush_log_at_trx_commit = 0",
         "[mariadb]\ndatadir=/opt/other\nport = 3307\nskip-networking\nbind-address = 10.0.0.1",
         "bind-address = ::1\n[mysqld2]\nbind-address = 127.0.0.2",
     ] {
-        assert_eq!(after(change), "data|3306|1|0|0|*", "{change}");
+        assert_eq!(after(change), "data|3306|1|1|0|*", "{change}");
     }
     assert!(node.read("server.cnf").ends_with("[mysqld2]\nbind-address = 127.0.0.2\n"));
     assert_eq!(
         after("bind-address = 10.0.0.9"),
-        "data|3306|1|0|0|10.0.0.9",
+        "data|3306|1|1|0|10.0.0.9",
         "it admits the clients"
     );
 
     fs::remove_dir(node.path("data/mysql")).expect("it is empty");
     assert_eq!(
         after(&format!("datadir = {data}/new")),
-        "data/new|3306|1|0|0|*",
+        "data/new|3306|1|1|0|*",
         "the data have moved"
     );
     fs::create_dir_all(node.path("data/new/mysql")).expect("the folder is writable");
-    assert_eq!(after(""), "data/new|3306|1|0|0|*", "a node with the old settings follows them");
+    assert_eq!(after(""), "data/new|3306|1|1|0|*", "a node with the old settings follows them");
 
     node.write("server.cnf", &format!("{usual}bind-address = 127.0.0.1\n"));
     node.refusals("mariadb", ACCEPT, &variables);
-    assert_eq!(after("bind-address = 127.0.0.1"), "data|3306|1|0|0|127.0.0.1", "it was accepted");
+    assert_eq!(after("bind-address = 127.0.0.1"), "data|3306|1|1|0|127.0.0.1", "it was accepted");
 }
 
 #[test]
@@ -365,6 +366,30 @@ fn the_checker_follows_a_start_that_havre_has_not_made_and_reports_a_missing_too
     fs::remove_file(node.path("redis-cli")).expect("it exists");
     assert!(!run("check_services", "2", &new));
     assert!(node.read("output").starts_with("cannot probe: "), "{}", node.read("output"));
+}
+
+#[test]
+fn a_missing_program_in_a_pipeline_is_no_failure_of_the_application() {
+    let node = CheckedNode::new(&[]);
+    for (check, output) in [("absent | grep .", "cannot probe"), ("echo | grep .", "no answer")] {
+        let checker = r#"echo "error $("${0%/*}/check_services")""#;
+        let printed = node.refusals("mirror", checker, &[("SERVICES", ""), ("CHECK", check)]);
+        assert!(printed.starts_with(&format!("error {output}")), "{printed}");
+    }
+}
+
+#[test]
+fn a_stop_waits_for_a_start_that_somebody_else_has_begun() {
+    let systemctl = r#"cd "$SAFEUSERVAR"; case $* in
+        *SubState*) cat state; echo running >state ;;
+        stop*) mv state stopped-in ;;
+        is-active*) if [ -e state ]; then echo activating; else echo inactive; fi ;;
+        esac"#;
+    let node = CheckedNode::new(&[("systemctl", systemctl)]);
+    node.write("state", "start\n");
+    let variables = [("SERVICES", "db"), ("SYSTEMD_RUNS", &node.path(""))];
+    node.refusals("mirror", r#""${0%/*}/stop_prim""#, &variables);
+    assert_eq!(node.read("stopped-in"), "running\n");
 }
 
 const REDIS_STUB: &str = r#"server_commands() { echo "redis-server $REDIS_CONF"; }"#;

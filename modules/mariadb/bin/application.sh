@@ -49,11 +49,24 @@ objection_to_data() {
     fi
 }
 
+# Succeeds if the binary log is on. The last option wins. Since version 8, MySQL enables the binary
+# log by default.
+has_binary_log() {
+    case $(printf '%s\n' "$OPTIONS" | grep -E '^(skip_|disable_)?log_bin=' | tail -n 1) in
+        log_bin=*) ;;
+        '') [ "$PRODUCT" = MySQL ] && ! is_older "$VERSION" 8 ;;
+        *) return 1 ;;
+    esac
+}
+
+# Without a binary log, sync_binlog counts as 1, so that it is set once the log is switched on.
 vital_settings() {
     case $PRODUCT in MariaDB) usual=0 ;; *) usual=1 ;; esac
+    period=1
+    ! has_binary_log || period=$(setting sync_binlog $usual)
     printf '%s\n' "data datadir ${DATA%/}" "port port $(setting port 3306)" \
         "flush innodb_flush_log_at_trx_commit $(setting innodb_flush_log_at_trx_commit 1)" \
-        "flush sync_binlog $(setting sync_binlog $usual)" \
+        "flush sync_binlog $period" \
         "access skip_networking $(setting skip_networking 0)" \
         "access bind_address $(setting bind_address '*')"
 }

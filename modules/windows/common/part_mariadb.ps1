@@ -131,6 +131,8 @@ function Get-VitalSetting([object] $Service) {
         $kind, $name, $usual = -split $row
         $value = Get-Setting $server $name $usual
         if ($kind -eq 'data') { $value = Get-DataDirectory $Service $server }
+        # Without a binary log it counts as 1, so that it is set once the log is switched on.
+        if ($name -eq 'sync_binlog' -and -not $server.HasLog) { $value = 1 }
         if ($server.IsShared) { $kind = 'note' }
         Format-Setting $kind $name $value
     }
