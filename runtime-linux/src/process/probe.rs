@@ -11,9 +11,12 @@ mod service;
 use std::{io, net::IpAddr, path::PathBuf, time::Duration};
 
 use havre_core::probe::Finding;
-use havre_runtime::system::{
-    probe::{CheckerKey, ProbeError, SystemProbes, processes::ProcessOrigin},
-    script::ScriptPlace,
+use havre_runtime::{
+    node::server::on_a_thread,
+    system::{
+        probe::{CheckerKey, ProbeError, SystemProbes, processes::ProcessOrigin},
+        script::ScriptPlace,
+    },
 };
 pub use processes::signal;
 use processes::{LinuxProcesses, ProcessPattern};
@@ -69,6 +72,11 @@ impl SystemProbes for LinuxProbes {
     ) -> Result<Self::Processes, ProbeError> {
         let pattern = ProcessPattern::new(name, name_regex, arg_regex)?;
         Ok(LinuxProcesses { pattern, origin, account: programs.map(ModuleScripts::account) })
+    }
+
+    async fn has_script_processes(programs: &Self::Programs) -> io::Result<bool> {
+        let account = programs.account();
+        on_a_thread(move || Ok(!account.processes()?.is_empty())).await
     }
 
     fn service(name: &str) -> Finding {

@@ -5,7 +5,7 @@ mod processes;
 mod program;
 mod service;
 
-use std::{net::IpAddr, time::Duration};
+use std::{io, net::IpAddr, time::Duration};
 
 use havre_core::probe::Finding;
 use havre_runtime::{
@@ -21,6 +21,7 @@ use self::{
     processes::WindowsProcesses,
     program::{ProgramKind, RunningPrograms},
 };
+use super::job::Job;
 use crate::network::{self, AddressStanding, IpHelper, NetworkSnapshot, NetworkStack, ping};
 
 #[derive(Debug, Default)]
@@ -71,6 +72,11 @@ impl SystemProbes for WindowsProbes {
         _: Option<&ScriptPlace>,
     ) -> Result<WindowsProcesses, ProbeError> {
         WindowsProcesses::new(name, name_regex, arg_regex, origin)
+    }
+
+    async fn has_script_processes(place: &ScriptPlace) -> io::Result<bool> {
+        let user_var = place.user_var.clone();
+        on_a_thread(move || Ok(!Job::of_module(&user_var)?.processes()?.is_empty())).await
     }
 
     fn service(name: &str) -> Finding {

@@ -12,7 +12,7 @@ mod ping;
 pub mod processes;
 mod tcp;
 
-use std::{net::IpAddr, time::Duration};
+use std::{io, net::IpAddr, time::Duration};
 
 pub(crate) use checkers::Probes;
 use havre_core::{
@@ -76,6 +76,9 @@ pub trait SystemProbes: Default + 'static {
         origin: ProcessOrigin,
         programs: Option<&Self::Programs>,
     ) -> Result<Self::Processes, ProbeError>;
+
+    /// Returns whether a process runs that one of the module's scripts has started.
+    async fn has_script_processes(programs: &Self::Programs) -> io::Result<bool>;
 
     fn service(name: &str) -> Finding;
 

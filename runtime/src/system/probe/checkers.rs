@@ -11,7 +11,10 @@ use havre_core::{
     ids::ModuleId,
     probe::{Finding, Probe},
 };
-use tokio::task::{AbortHandle, spawn_local};
+use tokio::{
+    task::{AbortHandle, spawn_local},
+    time::Instant,
+};
 
 use super::{
     CheckerKey, ProbeError, SystemProbes,
@@ -99,8 +102,12 @@ impl<P: SystemProbes> Probes<P> {
             }
             Probe::Program { exec, args } => match self.scripts(checker) {
                 Some(module) => {
+                    let deadline = limit.and_then(|it| Instant::now().checked_add(it));
                     let ran = self.system.run(checker, &exec, &args, &module.programs, limit);
-                    module.fallback.refine::<P>(checker.1, ran.await).await
+                    module
+                        .fallback
+                        .refine::<P>(checker.1, ran.await, &module.programs, deadline)
+                        .await
                 }
                 None => Finding::Unable(NO_USER.to_owned()),
             },
