@@ -63,7 +63,8 @@ Expect fails mariadb/check_answer 'cannot probe: *mysqladmin.exe is missing'
 
 # The same server with a replicated my.ini.
 Add-Program $bin/mysqladmin.exe ''
-Set-Content $data/my.ini '[mysqld]', "datadir=$data/new", 'sync_binlog=0'
+$usual = '[mysqld]', "datadir=$data/copy"
+Set-Content $data/my.ini $usual
 $command = "`"$bin/mysqld.exe`" `"--defaults-file=$data/my.ini`" MySQL80"
 Add-Service MySQL80 $command
 Expect passes mariadb/start_prim 'start MySQL80'
@@ -73,8 +74,25 @@ Rename-Item $data/hidden my.ini
 Add-Service MySQL80 "`"$bin/mysqld.exe`" --defaults-file=`"$ini`" MySQL80"
 Expect passes mariadb/start_prim '*defaults-file had changed*'
 if ($Registry.MySQL80.ImagePath -ne $command) { throw $Registry.MySQL80.ImagePath }
-Set-Content $data/my.ini '[mysqld]', 'datadir=/elsewhere'
-Expect fails mariadb/start_prim '*/elsewhere, which is not replicated'
+Set-Content $data/my.ini '[mysqld]', 'datadir=/elsewhere', 'sync_binlog=0', 'bind-address=::1'
+Expect passes mariadb/start_prim '*datadir had*sync_binlog had*bind_address had*start MySQL80'
+Set-Content $data/my.ini ($usual + 'sync_binlog=0', 'bind-address=::1')
+Expect passes mariadb/postconfig ''
+Expect passes mariadb/start_prim 'start MySQL80'
+
+# The server is restarted on unreplicated data: first on new ones, then on a copy.
+$ini = "$data/my.ini"
+$null = New-Item -Force $data/copy/shop/db.opt, outside/mysql/db.opt
+foreach ($outcome in 'warning: datadir had changed*', '*continues on its copy*datadir had changed*') {
+    Restart-Server "datadir=$PWD/outside"
+    Expect fails mariadb/check_answer '*outside, which is not replicated'
+    Expect passes mariadb/stop_prim '*stop MySQL80' PRIM PRIM start
+    $global:Processes = @()
+    Expect passes mariadb/start_prim $outcome
+    $null = New-Item -Force outside/shop/sales.ibd -Value 'a late write'
+}
+Expect-Line $ini "*datadir = `"$data/imported-*-outside`"*"
+Expect-Line $data/imported-*/shop/sales.ibd 'a late write'
 
 # Firebird, after an update that has reset its files.
 $bin, $data = "$PWD/Firebird_4_0", "$PWD/fb4"
@@ -105,6 +123,18 @@ foreach ($script in 'check_answer', 'stop_prim') {
     Expect passes firebird/start_prim '*shop had changed*'
     Expect-Line $bin/databases.conf $moved
 }
+Set-Content $bin/databases.conf "shop = $((New-Item own.fdb -Value 'a late write').FullName)"
+Expect passes firebird/stop_prim '*continues on its copy*' PRIM WAIT stop
+Expect-Line $data/imported-*-own.fdb 'a late write'
+# Neither a clock nor a `module config` with the old settings leads back to an abandoned copy.
+Set-Content $bin/databases.conf "shop = $data/shop.fdb"
+Expect passes firebird/postconfig ''
+Expect passes firebird/start_prim '*shop had changed*'
+Expect-Line $bin/databases.conf "shop = $data/imported-*-own.fdb"
+Expect passes firebird/postconfig ''
+Set-Content $bin/databases.conf "shop = $data/shop.fdb"
+Expect passes firebird/postconfig ''
+Expect passes firebird/start_prim 'start fb4'
 
 # PostgreSQL
 $env:SERVICES, $env:DIRECTORIES = 'pg17', "$PWD/pg `$1"

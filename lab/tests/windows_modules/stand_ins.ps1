@@ -24,6 +24,9 @@ function Set-ItemProperty($LiteralPath, $Name, $Value) {
     $Registry[$LiteralPath.Split('\')[-1]][$Name] = $Value
 }
 
+function Get-Acl {}
+function Set-Acl {}
+
 $global:Installed = [ordered] @{}
 function Get-Service { $Installed.Values }
 function Add-Service([string] $Name, [string] $Command, [string] $Account = 'LocalSystem') {

@@ -116,6 +116,11 @@ function Edit-VitalSetting([object] $Service, [string] $Name, [string] $Value) {
     }
 }
 
+# An update can reset SecurityDatabase, but only an administrator points an alias at another file.
+function Test-Copy([string] $Name, [string] $Original, [string] $Place) {
+    $Name -ne 'SecurityDatabase'
+}
+
 function Test-Data([object] $Service, [string] $Name, [string] $Place) {
     $Place -and (Test-Path -LiteralPath $Place)
 }

@@ -120,11 +120,10 @@ function Assert-Node([object] $Service) {
     }
 }
 
-# The settings of a replicated my.ini cannot differ between the nodes, so only its use is restored.
 function Get-VitalSetting([object] $Service) {
     $server = Get-Server $Service
     if ($server.IsShared) { Format-Setting data defaults-file $server.File }
-    if ($server.IsAbsent) { return }
+    $source = if ($server.IsShared) { 'replicated' } else { 'local' }
     foreach ($row in 'data datadir', 'port port 3306', 'flush innodb_flush_log_at_trx_commit 1',
         "flush sync_binlog $([int] ($server.Product -eq 'MySQL'))", 'access skip_networking 0',
         'access bind_address *') {
@@ -133,8 +132,8 @@ function Get-VitalSetting([object] $Service) {
         if ($kind -eq 'data') { $value = Get-DataDirectory $Service $server }
         # Without a binary log it counts as 1, so that it is set once the log is switched on.
         if ($name -eq 'sync_binlog' -and -not $server.HasLog) { $value = 1 }
-        if ($server.IsShared) { $kind = 'note' }
-        Format-Setting $kind $name $value
+        if ($server.IsAbsent) { $value = '' }
+        Format-Setting $kind $name $value $source
     }
 }
 
@@ -161,6 +160,14 @@ function Edit-VitalSetting([object] $Service, [string] $Name, [string] $Value) {
 
 function Test-Data([object] $Service, [string] $Name, [string] $Place) {
     Test-Path -LiteralPath $(if ($Name -eq 'datadir') { "$Place/mysql" } else { $Place })
+}
+
+# A copy has every database of the original.
+function Test-Copy([string] $Name, [string] $Original, [string] $Place) {
+    $Name -eq 'datadir' -and -not (Get-ChildItem -LiteralPath $Original -Directory | Where-Object {
+        $_.Name -notlike 'imported-*' -and ($_.GetFiles('*.ibd') -or $_.GetFiles('db.opt')) -and
+            -not (Test-Path -LiteralPath "$Place/$($_.Name)")
+    })
 }
 
 function Assert-Start([object] $Service) {

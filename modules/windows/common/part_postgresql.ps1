@@ -78,6 +78,13 @@ function Edit-VitalSetting([object] $Service, [string] $Name, [string] $Value) {
     Edit-Command $Service ' -D ("[^"]*"|\S+)' " -D `"$Value`""
 }
 
+# pg_control begins with the system identifier (PostgreSQL, src/include/catalog/pg_control.h).
+function Test-Copy([string] $Name, [string] $Original, [string] $Place) {
+    $first, $second = $Original, $Place |
+        ForEach-Object { "$([IO.File]::ReadAllBytes("$_/global/pg_control")[0..7])" }
+    $first -eq $second
+}
+
 function Test-Data([object] $Service, [string] $Name, [string] $Place) {
     Test-Path -LiteralPath "$Place/postgresql.conf"
 }

@@ -6,19 +6,18 @@
 #   Edit-VitalSetting N V   gives the setting N the value V
 #   Test-Data N V           returns whether the data are still at the accepted place V
 #   Test-ShutOut            returns whether clients cannot connect through the virtual IP
+# It may also define Test-Copy N A B, which returns whether the data at B descend from those at A.
+. "$PSScriptRoot\places.ps1"
 
-function Format-Setting([string] $Kind, [string] $Name, [string] $Value) {
-    [pscustomobject] @{ Kind = $Kind; Name = $Name; Value = $Value }
+# $Source says whether the setting comes from a replicated file. Former is the value that was
+# accepted before this one.
+function Format-Setting([string] $Kind, [string] $Name, [string] $Value,
+    [ValidateSet('local', 'replicated')] [string] $Source = 'local') {
+    [pscustomobject] @{ Kind = $Kind; Name = $Name; Value = $Value; Source = $Source; Former = '' }
 }
 
 function Get-AcceptedFile([object] $Service) {
     "$env:SAFEUSERVAR/accepted-settings-$($Service.Name).csv"
-}
-
-# Returns the path of a replicated file, which exists only if the data were moved without a `module
-# config`. It tells the other node where the application has last used them.
-function Get-PlacesFile([object] $Service) {
-    "$("$env:DIRECTORIES".Split('|')[0])/.havre-data-places-$($Service.Name).csv"
 }
 
 # Replaces a file durably, and keeps its permissions.
@@ -50,18 +49,29 @@ function Find-Setting([object[]] $Settings, [string] $Name) {
 
 function Save-Setting([object] $Service) {
     if (-not (Test-Path function:Get-VitalSetting)) { return }
-    Remove-Item -LiteralPath "$(Get-AcceptedFile $Service).places" -ErrorAction SilentlyContinue
-    $settings = @(Get-VitalSetting $Service)
+    $settings, $before = @(Get-VitalSetting $Service), @(Read-Table (Get-AcceptedFile $Service))
     if ($settings.Kind -contains 'access' -and (Test-ShutOut $Service)) {
-        $settings = @($settings | Where-Object Kind -NE access)
+        $settings = @($settings | Where-Object { $_.Kind -ne 'access' -or $_.Source -ne 'local' })
+    }
+    foreach ($setting in $settings) {
+        $old = Find-Setting $before $setting.Name
+        $setting.Former = if ($old.Value -eq $setting.Value) { $old.Former } else { $old.Value }
     }
     Write-Table (Get-AcceptedFile $Service) $settings
+    Save-ReplicatedSetting $Service $settings
+}
+
+# A node that cannot read the replicated file has empty values.
+function Save-ReplicatedSetting([object] $Service, [object[]] $Settings) {
+    $known = @($Settings | Where-Object { $_.Source -eq 'replicated' -and $_.Value })
+    if ($known) { Add-PlaceHistory $Service $known }
 }
 
 # Makes `module config` refuse nodes that would open different data, or listen on different ports.
 function Write-SameSetting([object] $Service) {
     if (-not (Test-Path function:Get-VitalSetting)) { return }
     foreach ($setting in Get-VitalSetting $Service | Where-Object Kind -In data, port) {
+        if ($setting.Source -ne 'local') { continue }
         $value = (ConvertTo-PlainPath $setting.Value).TrimEnd('\')
         Write-Same "$($setting.Name) of $($Service.Name)" $value
     }
@@ -70,21 +80,9 @@ function Write-SameSetting([object] $Service) {
 # Returns the accepted port, or else $Present. A running server still has that port, whatever was
 # edited since its start.
 function Get-PortInEffect([object] $Service, [string] $Present) {
-    $port = Read-Table (Get-AcceptedFile $Service) | Where-Object Kind -EQ port
+    $port = Get-AcceptedSetting $Service | Where-Object Kind -EQ port
     $isKept = $port -and (Get-VitalSetting $Service | Where-Object Kind -EQ port)
     if ($isKept) { $port.Value } else { $Present }
-}
-
-# Returns the accepted settings, with the places of data that were moved since then.
-function Get-AcceptedSetting([object] $Service) {
-    $accepted, $places = (Get-AcceptedFile $Service), (Get-PlacesFile $Service)
-    $isNewer = [IO.File]::GetLastWriteTimeUtc($places) -gt [IO.File]::GetLastWriteTimeUtc($accepted)
-    $moved = @(if ($isNewer) { Read-Table $places })
-    foreach ($setting in Read-Table $accepted) {
-        $place = Find-Setting $moved $setting.Name
-        if ($place) { $setting.Value = $place.Value }
-        $setting
-    }
 }
 
 # Returns whether the $Wanted setting has changed in a way that a start undoes.
@@ -104,6 +102,7 @@ function Test-Harm([object] $Service, [object] $Wanted) {
 
 function Restore-Setting([object] $Service) {
     $remedy = "havre module config -m $env:SAFEMODULE"
+    Import-OutsideData $Service
     foreach ($wanted in Get-AcceptedSetting $Service) {
         if (-not (Test-Harm $Service $wanted)) { continue }
         $name, $value = $wanted.Name, $wanted.Value
@@ -119,43 +118,17 @@ function Restore-Setting([object] $Service) {
     }
     if (-not (Test-Path -LiteralPath (Get-AcceptedFile $Service))) { return }
     Assert-Start $Service
-    Remove-Item -LiteralPath "$(Get-AcceptedFile $Service).places" -ErrorAction SilentlyContinue
     Register-Place $Service data, alias
+    Save-ReplicatedSetting $Service @(Get-VitalSetting $Service)
 }
 
 # A part may replace this function, to throw if the service must not start.
 function Assert-Start([object] $Service) {}
 
-function Assert-Kept([string] $Place) {
-    if (-not (Test-Replicated $Place)) {
-        throw "this node's settings put the data into $Place, which is not replicated"
-    }
-}
-
-# Notes where the settings of these $Kinds put the data now. Throws if the data would not be found
-# there, or are no longer replicated.
-function Register-Place([object] $Service, [string[]] $Kinds) {
-    $accepted = @(Get-AcceptedSetting $Service | Where-Object Kind -In data, alias)
-    $watched = @($accepted | Where-Object Kind -In $Kinds)
-    $present, $hasMoved = @(if ($watched) { Get-VitalSetting $Service }), $false
-    foreach ($place in $watched) {
-        $used = (Find-Setting $present $place.Name).Value
-        if (-not $used -or $used -eq $place.Value) { continue }
-        Assert-Kept $used
-        $isLost = -not (Test-Data $Service $place.Name $used)
-        if ($isLost -and (Test-Data $Service $place.Name $place.Value)) {
-            throw "$($place.Name) names $used, which holds no data"
-        }
-        $place.Value, $hasMoved = $used, $true
-    }
-    if ($hasMoved) { Write-Table "$(Get-AcceptedFile $Service).places" $accepted }
-    Publish-Place $Service
-}
-
 # Notes the places that the running server uses. A start that Havre has not made has put all present
 # settings into effect, so this function throws if a restart must restore one of them.
 function Register-Use([object] $Service) {
-    Register-Place $Service alias
+    Register-Place $Service alias -HasServed
     $accepted = Get-AcceptedFile $Service
     if (-not ([IO.File]::Exists($accepted) -and [IO.File]::Exists($Started))) { return }
     $known = $Started, "$accepted.seen" | ForEach-Object { [IO.File]::GetLastWriteTime($_) } |
@@ -164,26 +137,13 @@ function Register-Use([object] $Service) {
     $newer = Get-Process -Name ($Service.File -replace '\.exe$') -ErrorAction SilentlyContinue |
         Where-Object { $_.StartTime -gt $known -and (ConvertTo-PlainPath $_.Path) -eq $program }
     if (-not $newer -or -not $Service.IsRunning) { return }
+    Register-Place $Service data, alias -HasServed
     Assert-Start $Service
-    Register-Place $Service data, alias
     foreach ($wanted in Get-AcceptedSetting $Service | Where-Object Kind -NotIn data, alias) {
         if (-not (Test-Harm $Service $wanted)) { continue }
         throw "the server was started with another $($wanted.Name)"
     }
     $null = New-Item -Force "$accepted.seen"
-}
-
-# A failure does not stop the application, because a failover would lead to the old place. The
-# checker tries again.
-function Publish-Place([object] $Service) {
-    $pending, $places = "$(Get-AcceptedFile $Service).places", (Get-PlacesFile $Service)
-    if (-not (Test-Path -LiteralPath $pending)) { return }
-    try {
-        Write-File $places ([IO.File]::ReadAllBytes($pending))
-        Remove-Item -LiteralPath $pending
-    } catch {
-        "warning: cannot write $places, which tells the other node where the data are: $_"
-    }
 }
 
 # Returns whether a server that listens on the addresses in $List can be reached at the virtual IP.

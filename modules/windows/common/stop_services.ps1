@@ -3,7 +3,8 @@
 . "$PSScriptRoot\services.ps1"
 
 $how = if ($args[0] -eq 'force') { 'kill' } else { 'stop' }
-if ($how -eq 'stop' -and (Test-Path -LiteralPath $Started)) {
+$wasServing = $how -eq 'stop' -and (Test-Path -LiteralPath $Started)
+if ($wasServing) {
     try {
         Invoke-Part Register-Use (Get-ModuleService)
     } catch {
@@ -14,4 +15,8 @@ Remove-Item -LiteralPath $Started -ErrorAction SilentlyContinue
 & "${env:SAFE}havre.exe" application $how
 $code = $LASTEXITCODE
 if ($code -eq 0 -or $how -eq 'kill') { Invoke-Part Complete-Stop (Get-ModuleService) }
+# Only a restart stays in its state. It leaves the copy to the start, which has more time.
+if ($code -eq 0 -and $wasServing -and $args[0] -ne $args[1]) {
+    try { Invoke-Part Import-OutsideData (Get-ModuleService) } catch { "warning: $_" }
+}
 exit $code

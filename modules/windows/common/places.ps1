@@ -1,0 +1,149 @@
+# Remembers where the application has used its data, so that no node opens an abandoned copy. This is
+# the counterpart of modules/common/places.sh, which explains the history. Here the history also
+# holds the accepted values of a replicated settings file, because only the primary can read those.
+
+function Get-HistoryFile([object] $Service) {
+    "$("$env:DIRECTORIES".Split('|')[0])/.havre-data-places-$($Service.Name).csv"
+}
+
+# Returns the path of this node's copy of the history, as it has last extended it.
+function Get-OwnHistoryFile([object] $Service) {
+    "$(Get-AcceptedFile $Service).places"
+}
+
+function Test-Beginning([object[]] $Part, [object[]] $Whole) {
+    (-join ($Whole | ForEach-Object { "$_" })).StartsWith(-join ($Part | ForEach-Object { "$_" }))
+}
+
+# Returns the history, with the rows that this node could not replicate yet. Those lapse if the other
+# node has added a row meanwhile.
+function Get-PlaceHistory([object] $Service) {
+    $shared, $file = @(Read-Table (Get-HistoryFile $Service)), (Get-OwnHistoryFile $Service)
+    $own = @(if (Test-Path -LiteralPath "$file.unsent") { Read-Table $file })
+    if (Test-Beginning $shared $own) { $own } else { $shared }
+}
+
+# Returns the accepted settings. An accepted place counts until the history shows that move. From
+# then on, the history's last place counts.
+function Get-AcceptedSetting([object] $Service) {
+    $history = @(Get-PlaceHistory $Service | Where-Object Kind -NE outside)
+    foreach ($setting in Read-Table (Get-AcceptedFile $Service)) {
+        $used = @($history | Where-Object Name -EQ $setting.Name | ForEach-Object Value)
+        $since = $used.Where({ $_ -eq $setting.Former }, 'SkipUntil')
+        if (-not $since.Count) { $since = $used }
+        if ($setting.Source -eq 'replicated') {
+            if (-not $used.Count) { continue }
+            $setting.Value = $used[-1]
+        } elseif ($setting.Kind -in 'data', 'alias' -and $since -contains $setting.Value) {
+            $setting.Value = $used[-1]
+        }
+        $setting
+    }
+}
+
+# Adds those $Settings to the history that are not yet the last of their name. If a setting has no
+# row yet, its accepted place goes first, because the other node may still have it.
+function Add-PlaceHistory([object] $Service, [object[]] $Settings) {
+    $history, $own = @(Get-PlaceHistory $Service), (Get-OwnHistoryFile $Service)
+    $count, $accepted = $history.Count, @(Get-AcceptedSetting $Service)
+    foreach ($setting in $Settings) {
+        $first = if ($history.Name -notcontains $setting.Name) { Find-Setting $accepted $setting.Name }
+        foreach ($row in $first, $setting | Where-Object { $_ }) {
+            $last = Find-Setting $history $row.Name
+            if ($last -and $last.Value -eq $row.Value) { continue }
+            $history += $row | Select-Object Kind, Name, Value
+        }
+    }
+    if ($history.Count -gt $count) {
+        try {
+            Write-File "$own.unsent" @()
+            Write-Table $own $history
+        } catch {
+            "warning: cannot write ${own}: $_"
+        }
+    } elseif (-not (Test-Path -LiteralPath "$own.unsent")) {
+        return
+    }
+    # A failure does not stop the application, because a failover would lead to the old place. The
+    # checker tries again.
+    try {
+        Write-Table (Get-HistoryFile $Service) $history
+        [IO.File]::Delete("$own.unsent")
+    } catch {
+        "warning: cannot write $(Get-HistoryFile $Service), which tells the other node where the " +
+            "data are: $_"
+    }
+}
+
+function Assert-Kept([string] $Place) {
+    if (-not (Test-Replicated $Place)) {
+        throw "this node's settings put the data into $Place, which is not replicated"
+    }
+}
+
+# Notes where the settings of these $Kinds put the data now. Throws if the data would not be found
+# there, or are no longer replicated.
+function Register-Place([object] $Service, [string[]] $Kinds, [switch] $HasServed) {
+    $watched = @(Get-AcceptedSetting $Service | Where-Object Kind -In $Kinds)
+    $present, $lost, $outside = @(if ($watched) { Get-VitalSetting $Service }), '', ''
+    $rows = foreach ($place in $watched) {
+        $name = $place.Name
+        $used = (Find-Setting $present $name).Value
+        if (-not $used -or $used -eq $place.Value) {
+            $place
+        } elseif (-not (Test-Replicated $used)) {
+            $outside = $used
+            if ($HasServed) { Format-Setting outside $name $used }
+        } elseif (-not (Test-Data $Service $name $used) -and (Test-Data $Service $name $place.Value)) {
+            $lost = "$name names $used, which holds no data"
+        } else {
+            Format-Setting $place.Kind $name $used
+        }
+    }
+    Add-PlaceHistory $Service @($rows)
+    if ($outside) { Assert-Kept $outside }
+    if ($lost) { throw $lost }
+}
+
+# A part replaces this function if its data can be imported.
+function Test-Copy([string] $Name, [string] $Original, [string] $Place) { $false }
+
+# Copies each unreplicated copy that this node's server has used last into the replicated directory.
+# The former data stay.
+function Import-OutsideData([object] $Service) {
+    $history = @(Get-PlaceHistory $Service)
+    $isOwn = Test-Beginning $history @(Read-Table (Get-OwnHistoryFile $Service))
+    if ($Service.IsRunning -or -not $isOwn) { return }
+    foreach ($former in Get-AcceptedSetting $Service) {
+        $name, $last = $former.Name, (Find-Setting $history $former.Name)
+        if ($last.Kind -ne 'outside' -or -not (Test-Replicated $former.Value)) { continue }
+        $source, $folder = $last.Value, ($former.Value -replace '[\\/][^\\/]+[\\/]*$')
+        if (-not (Test-Replicated $folder)) { $folder = $former.Value.TrimEnd('\', '/') }
+        $target = "$folder/imported-$("$(New-Guid)".Substring(0, 8))-$(Split-Path -Leaf $source)"
+        try {
+            # An update may have pointed the server at new, empty data.
+            if (-not (Test-Data $Service $name $source)) { continue }
+            if (-not (Test-Copy $name $former.Value $source)) { continue }
+            Copy-Data $source $target (Get-Acl -LiteralPath $former.Value)
+        } catch {
+            Remove-Item -LiteralPath $target -Recurse -Force -ErrorAction SilentlyContinue
+            "warning: cannot copy $source to ${target}: $_. The last writes stay there"
+            continue
+        }
+        Add-PlaceHistory $Service (Format-Setting $former.Kind $name $target)
+        "warning: $source is not replicated, so $name continues on its copy $target"
+    }
+}
+
+# Copies a file or a folder durably.
+function Copy-Data([string] $Source, [string] $Target, [object] $Permissions) {
+    Copy-Item -LiteralPath $Source -Destination $Target -Recurse -Force
+    Set-Acl -LiteralPath $Target -AclObject $Permissions
+    $files = Get-Item -LiteralPath $Target -Force
+    if ($files.PSIsContainer) { $files = $files.GetFiles('*', 'AllDirectories') }
+    foreach ($file in $files) {
+        $file.IsReadOnly = $false
+        $stream = $file.OpenWrite()
+        try { $stream.Flush($true) } finally { $stream.Dispose() }
+    }
+}
