@@ -4,7 +4,7 @@
 
 use crate::{
     need,
-    site_trying::{lab_try, shipped},
+    site_trying::{lab_try, lab_try_with, shipped},
 };
 
 const NOT_INSTALLED: i32 = 3;
@@ -84,4 +84,22 @@ fn redis_is_protected() {
 #[ignore = "soak: tries one more application under faults"]
 fn samba_is_protected() {
     is_protected("samba");
+}
+
+#[test]
+fn systemd_does_not_start_redis_on_a_copy_and_havre_brings_it_back() {
+    need::servers();
+    need::programs(&["redis-server", "redis-cli"]);
+    let script = r#"node1 sh -c '
+        ask() { redis-cli --no-auth-warning -a try "$@" 2>/dev/null; }
+        cd /var/lib/redis && install -d -o redis copy && cp -a appendonlydir copy
+        ask set late kept
+        echo dir $PWD/copy >>/etc/redis/redis.conf
+        havre checker off -m redis
+        systemctl restart redis-server || start=refused
+        havre checker on -m redis
+        for try in $(seq 300); do [ "$(ask ping)" = PONG ] && break; sleep 0.2; done
+        echo "the start was $start, and the write was $(ask get late)"'"#;
+    lab_try_with(&shipped("redis"), &["--faults", "none", "--shell", script])
+        .ends(0, "the start was refused, and the write was kept");
 }

@@ -24,10 +24,14 @@ pub(crate) fn shipped(module: &str) -> PathBuf {
 }
 
 pub(crate) fn lab_try(module: &Path, options: &str) -> Tried {
+    lab_try_with(module, &options.split_whitespace().collect::<Vec<_>>())
+}
+
+pub(crate) fn lab_try_with(module: &Path, options: &[&str]) -> Tried {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let junit = folder.path().join("results.xml");
     let mut command = Command::new(program());
-    command.args(["lab", "try", "--scale", "1.5"]).arg(module).args(options.split_whitespace());
+    command.args(["lab", "try", "--scale", "1.5"]).arg(module).args(options);
     command.arg("--junit").arg(&junit).arg("--logs").arg(folder.path());
     let done = command.env_remove("GITHUB_ACTIONS").output().expect("the program starts");
     let output = String::from_utf8_lossy(&[done.stdout, done.stderr].concat()).into_owned();

@@ -19,7 +19,8 @@ HUNG_LIMIT_S=${HUNG_LIMIT_S:-20}
 # This file exists while the application does not respond to the checker.
 # shellcheck disable=SC2034 # for the scripts
 SILENCE=${SAFEUSERVAR:-/run}/application-is-silent
-# This file exists from a successful before_start until the stop. It names the last checked start.
+# This file exists from a successful before_start until the stop.
+# shellcheck disable=SC2034 # for the scripts
 STARTED=${SAFEUSERVAR:-/run}/application-was-started
 
 in_order() {
@@ -158,22 +159,6 @@ service_is_gone() {
     case $(service_state "$1") in inactive | failed) ;; *) return 1 ;; esac
 }
 
-# Prints an ID that changes with each start of the first service.
-start_id() {
-    ! with_systemd || unit_property InvocationID "$(in_order | head -n 1)"
-}
-
-note_start() {
-    start_id >"$STARTED"
-}
-
-# Succeeds if Havre, an administrator, a package or systemd has started the service since
-# `note_start`. The settings may have been edited just before that.
-has_started_anew() {
-    [ -s "$STARTED" ] && id=$(start_id) && [ -n "$id" ] && [ "$id" != "$(cat "$STARTED")" ] &&
-        service_is_active "$(in_order | head -n 1)"
-}
-
 # Succeeds if the service $1 starts at boot.
 starts_at_boot() {
     with_systemd || return 1
@@ -225,7 +210,25 @@ is_replicated() (
     }
 )
 
-# A module for a specific application overrides the next three functions in its application.sh.
+end_turn() {
+    exec 9<&-
+}
+
+# A module that keeps vital settings gets the next three functions from settings.sh.
+
+take_turn() {
+    :
+}
+
+arm_gate() {
+    :
+}
+
+disarm_gate() {
+    :
+}
+
+# A module for a specific application overrides the next four functions in its application.sh.
 
 # Runs before the services start, when this node has the virtual IP and the data. May call `fail`.
 before_start() {
@@ -234,6 +237,11 @@ before_start() {
 
 # Runs before each probe of the checker, and before the services stop. May call `fail`.
 while_running() {
+    :
+}
+
+# Runs when the services have stopped in good order, before this node gives up the data.
+before_handover() {
     :
 }
 

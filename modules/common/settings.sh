@@ -19,33 +19,31 @@
 #   note    never
 
 ACCEPTED=${SAFEUSERVAR:-/run}/accepted-settings
+# A command that replaces the file $0 with its input.
+# shellcheck disable=SC2016 # for the inner shell
+DURABLE_WRITE='rm -f -- "$0.new" && cat >"$0.new" && sync "$0.new" && mv -- "$0.new" "$0" &&
+    sync "${0%/*}" || { rm -f -- "$0.new"; exit 1; }'
+
+# shellcheck source=/dev/null
+. "${0%/*}/places.sh"
+# shellcheck source=/dev/null
+. "${0%/*}/gate.sh"
+
+write_durably() {
+    sh -c "$DURABLE_WRITE" "$1"
+}
 
 note_settings() (
     umask 077
-    rm -f -- "$ACCEPTED.places"
-    skipped=none
+    skipped=none former=/dev/null
     ! shuts_clients_out || skipped=access
-    vital_settings | sed "/^$skipped /d" >"$ACCEPTED.new" && sync "$ACCEPTED.new" &&
-        mv "$ACCEPTED.new" "$ACCEPTED" && sync "${ACCEPTED%/*}"
+    ! [ -e "$ACCEPTED" ] || former=$ACCEPTED
+    vital_settings | sed "/^$skipped /d" | with_former_places "$former" | write_durably "$ACCEPTED"
 )
 
 # Prints the value of the setting $1 from input in the form of vital_settings.
 value_of() {
     NAME=$1 awk '$2 == ENVIRON["NAME"] { sub(/^[^ ]+ [^ ]+ ?/, ""); print }'
-}
-
-# Prints the path of a replicated file, which exists only if the data were moved without a `module
-# config`. It tells the other node where the application has last used them.
-places_file() {
-    replicated_directories 2>/dev/null | sed -n '1s,$,/.havre-data-places,p'
-}
-
-# Prints the accepted settings, with the places of data that were moved since then.
-accepted_settings() {
-    places=$(find "$(places_file)" -type f -newer "$ACCEPTED" 2>/dev/null)
-    awk '!is_accepted { if ($1 == "data") moved[$2] = $0; next }
-        { print $1 == "data" && $2 in moved ? moved[$2] : $0 }' \
-        "${places:-/dev/null}" is_accepted=1 "$ACCEPTED"
 }
 
 accepted() {
@@ -59,59 +57,22 @@ in_effect() {
     printf '%s\n' "${value:-$2}"
 }
 
-# Notes where the application uses its data now. Call it only if those places are replicated.
-note_places() {
-    [ -e "$ACCEPTED" ] && [ -n "$(places_file)" ] || return 0
-    ! [ -e "$ACCEPTED.places" ] || rm -f -- "$ACCEPTED.places"
-    # A setting that is missing now keeps its last place.
-    used=$({ vital_settings; echo; accepted_settings; } | awk '!NF { is_accepted = 1 }
-        $1 != "data" { next }
-        is_accepted { print $2 in now ? now[$2] : $0; next }
-        { now[$2] = $0 }')
-    [ "$used" != "$(accepted_settings | grep '^data ')" ] || return 0
-    printf '%s\n' "$used" | write_places && return
-    # The start goes on, because a failover would lead to the old place. The checker tries again.
-    say "warning: cannot write $(places_file), which tells the other node where the data are"
-    printf '%s\n' "$used" >"$ACCEPTED.new" && mv -- "$ACCEPTED.new" "$ACCEPTED.places"
-}
-
-write_places() {
-    # shellcheck disable=SC2016 # for the inner shell
-    as_owner_of "$(dirname -- "$(places_file)")/." sh -c 'rm -f -- "$0.new" && cat >"$0.new" &&
-        sync "$0.new" && mv -- "$0.new" "$0" && sync "${0%/*}"' "$(places_file)" 2>/dev/null
-}
-
-# Each start puts the present settings into effect, whoever makes it. Notes where it has put the
-# data in DATA, and fails if a restart must restore another setting.
 while_running() {
-    ! [ -e "$ACCEPTED.places" ] || ! write_places <"$ACCEPTED.places" || rm -f -- "$ACCEPTED.places"
-    [ -e "$ACCEPTED" ] && has_started_anew && look_at_server || return 0
-    if ! has_kept_its_directory; then
-        insist_on_replicated "$DATA"
-        note_places
-    fi
-    insist_on_durable
-    insist_on_accepted
+    send_history
 }
 
-# Succeeds if DATA was edited only after the start. The servers work in their data directory.
-has_kept_its_directory() {
-    used=$(readlink "/proc/$(unit_property MainPID "$(in_order | head -n 1)")/cwd") &&
-        [ "$used" != "$(realpath -m -- "$DATA")" ] && is_replicated "$used"
-}
-
-insist_on_accepted() {
+# Fails if the server would not open the data that it has used last.
+insist_on_same_data() {
+    [ -e "$ACCEPTED" ] && look_at_server || return 0
     all=$(vital_settings)
-    while read -r kind vital wanted; do
-        [ "$kind" = data ] || ! must_be_restored </dev/null ||
-            fail "the server was started with another $vital"
-    done <"$ACCEPTED"
-    note_start
-}
-
-# An application.sh may override this function, to fail for settings that before_start corrects.
-insist_on_durable() {
-    :
+    while read -r kind vital wanted <&3; do
+        [ "$kind" != data ] || ! must_be_restored ||
+            fail "$vital has changed to \"$present\", but the current data are in $wanted. To move" \
+                "them: stop the module, change both nodes, and run: havre module config -m" \
+                "${SAFEMODULE:-MODULE}"
+    done 3<<END
+$(accepted_settings)
+END
 }
 
 # Compares the setting in kind, vital and wanted with the settings in all. Sets present.

@@ -252,12 +252,16 @@ fn mariadb_gets_its_data_and_its_clients_back_before_it_starts() {
 
     node.write("server.cnf", &format!("{usual}bind-address = 127.0.0.1\n"));
     node.refusals("mariadb", ACCEPT, &variables);
-    assert_eq!(after("bind-address = 127.0.0.1"), "data|3306|1|1|0|127.0.0.1", "it was accepted");
+    assert_eq!(
+        after("bind-address = 127.0.0.1"),
+        "data/new|3306|1|1|0|127.0.0.1",
+        "the address was accepted, and the old place is no new decision"
+    );
 }
 
 #[test]
 fn firebird_gets_its_databases_and_its_clients_back_before_it_starts() {
-    havre_harness::need::programs(&["setpriv"]);
+    havre_harness::need::programs(&["setpriv", "flock"]);
     let node = CheckedNode::new(&[("isql-fb", "")]);
     let (files, database) = (node.path(""), node.path("data/shop.fdb"));
     let variables = [("FIREBIRD_ETC", &*files)];
@@ -293,9 +297,71 @@ fn firebird_gets_its_databases_and_its_clients_back_before_it_starts() {
     }
 }
 
+/// Two Firebird nodes with the alias `shop`. They share the first one's replicated directory.
+struct FirebirdPair([CheckedNode; 2]);
+
+impl FirebirdPair {
+    fn new() -> Self {
+        havre_harness::need::programs(&["setpriv", "flock"]);
+        let pair = Self([(); 2].map(|()| CheckedNode::new(&[("isql-fb", "")])));
+        pair.0[1].write("userconfig.xml", &pair.0[0].read("userconfig.xml"));
+        for name in ["data/x", "data/y", "data/z", "outside"] {
+            pair.0[0].write(name, name);
+        }
+        (0..2).for_each(|node| pair.run(node, "data/x", "postconfig"));
+        pair
+    }
+
+    /// Points the node's alias at `place`, and runs a script.
+    fn run(&self, node: usize, place: &str, script: &str) {
+        let (node, path) = (&self.0[node], self.0[0].path(place));
+        node.write("databases.conf", &format!("shop = {path}"));
+        node.write("application-was-started", "");
+        let script = format!(r#"SERVICES= "${{0%/*}}"/{script} 2>&1"#);
+        node.refusals("firebird", &script, &[("FIREBIRD_ETC", &node.path(""))]);
+    }
+
+    /// Returns the content of the database that the node opens.
+    fn start(&self, node: usize) -> String {
+        let node = &self.0[node];
+        let settings = settings_at_start(node, "firebird", &[("FIREBIRD_ETC", &node.path(""))]);
+        let (place, _) = settings.split_once('|').expect(&settings);
+        assert!(place.contains("data/"), "{place} is not replicated");
+        node.read(place)
+    }
+}
+
+#[test]
+fn only_a_new_decision_leads_away_from_the_place_that_served_last() {
+    let pair = FirebirdPair::new();
+    assert_eq!(pair.start(0), "data/x");
+    pair.run(0, "data/y", "postconfig");
+    assert_eq!(pair.start(0), "data/y");
+    pair.run(1, "data/x", "postconfig");
+    assert_eq!(pair.start(1), "data/y", "this node has missed the move");
+    pair.run(0, "data/x", "postconfig");
+    assert_eq!([pair.start(0), pair.start(1)], ["data/x"; 2], "the move is undone");
+    pair.run(1, "data/z", "check_services");
+    assert_eq!(pair.start(0), "data/z", "a decision counts only once");
+}
+
+#[test]
+fn an_unreplicated_copy_is_imported_if_it_has_served_last() {
+    for (script, next, content) in [
+        ("check_services", 0, "outside"),
+        ("stop_prim PRIM WAIT stop", 1, "outside"),
+        ("check_services", 1, "data/x"),
+    ] {
+        let pair = FirebirdPair::new();
+        pair.run(0, "outside", script);
+        assert_eq!([pair.start(next), pair.start(1 - next)], [content; 2], "{script}");
+        assert_eq!(pair.0[0].read("data/x"), "data/x");
+    }
+}
+
 #[test]
 fn firebird_keeps_its_included_files_and_the_blocks_of_its_aliases() {
-    havre_harness::need::programs(&["setpriv"]);
+    havre_harness::need::programs(&["setpriv", "flock"]);
     let node = CheckedNode::new(&[("isql-fb", r#"echo "$6" >"$SAFEUSERVAR/probed""#)]);
     let (files, database) = (node.path(""), node.path("data/shop.fdb"));
     let variables = [("FIREBIRD_ETC", &*files)];
@@ -317,7 +383,7 @@ fn firebird_keeps_its_included_files_and_the_blocks_of_its_aliases() {
 
 #[test]
 fn the_checker_notes_the_place_of_moved_data_if_the_start_could_not() {
-    havre_harness::need::programs(&["setpriv"]);
+    havre_harness::need::programs(&["setpriv", "flock"]);
     let node = CheckedNode::new(&[("redis-server", "echo v=7.0.15")]);
     let (conf, data) = (node.path("redis.conf"), node.path("data"));
     let variables = [("REDIS_CONF", &*conf), ("STUBS", REDIS_STUB)];
@@ -327,44 +393,52 @@ fn the_checker_notes_the_place_of_moved_data_if_the_start_could_not() {
     fs::create_dir(&obstacle).expect("the folder is writable");
     node.write("redis.conf", &format!("dir {data}/new\n"));
     assert!(settings_at_start(&node, "redis", &variables).starts_with("data/new|"));
+    fs::create_dir_all(node.path("data/new/appendonlydir")).expect("the folder is writable");
+    node.write("redis.conf", &format!("dir {data}\n"));
+    assert!(settings_at_start(&node, "redis", &variables).starts_with("data/new|"));
     fs::remove_dir(obstacle).expect("it is empty");
     node.write("redis.conf", &format!("dir {data}/not-in-use\n"));
     let checker = r#"SERVICES= sh "${0%/*}/check_services" >/dev/null"#;
     node.refusals("redis", checker, &variables);
-    assert!(node.read("data/.havre-data-places").starts_with(&format!("data dir {data}/new\n")));
+    assert!(node.read("data/.havre-data-places").contains(&format!("data dir {data}/new\n")));
 }
 
 #[test]
-fn the_checker_follows_a_start_that_havre_has_not_made_and_reports_a_missing_tool() {
-    havre_harness::need::programs(&["setpriv"]);
+fn the_gate_checks_each_start_until_the_node_gives_the_application_up() {
+    havre_harness::need::programs(&["setpriv", "flock"]);
     let systemctl = r#"case $* in
-        *InvocationID*) echo "$START" ;;
+        *"=Id "*) echo redis.service ;;
         *ExecStart*) echo "{ argv[]=$SAFEUSERVAR/redis-server $REDIS_CONF ; }" ;;
         *LoadState*) echo Id=redis ;;
-        is-active*) echo active ;;
+        is-active*) echo "$STATE" ;;
         esac"#;
     let node =
         CheckedNode::new(&[("systemctl", systemctl), ("redis-server", ""), ("redis-cli", "")]);
     let (conf, data, files) = (node.path("redis.conf"), node.path("data"), node.path(""));
-    let run = |script: &str, start: &str, settings: &str| {
+    let run = |script: &str, settings: &str| {
         node.write("redis.conf", &format!("appendonly yes\nappendfsync always\n{settings}"));
         let own = [("SERVICES", "redis"), ("SYSTEMD_RUNS", &files), ("REDIS_CONF", &conf)];
-        let script = format!(r#""${{0%/*}}/{script}" >"$SAFEUSERVAR/output" 2>&1 || echo error"#);
-        node.refusals("redis", &script, &[&own[..], &[("START", start)]].concat()).is_empty()
+        let state = if script.starts_with("stop") { "inactive" } else { "active" };
+        let script = format!(r#""${{0%/*}}"/{script} >"$SAFEUSERVAR/output" 2>&1 || echo error"#);
+        node.refusals("redis", &script, &[&own[..], &[("STATE", state)]].concat()).is_empty()
     };
-    let (old, new) = (format!("dir {data}"), format!("dir {data}/new"));
-    assert!(run("postconfig", "", &old) && run("start_prim", "1", &old));
-    let places = Path::new(&data).join(".havre-data-places");
-    assert!(run("check_services", "1", &old));
-    assert!(run("check_services", "1", &new) && !places.exists(), "the edit is not in effect");
-    assert!(run("check_services", "2", &new));
-    assert!(node.read("data/.havre-data-places").starts_with(&format!("data {new}\n")));
-    fs::create_dir_all(node.path("data/new/appendonlydir")).expect("the folder is writable");
-    for change in ["dir /opt", "bind 127.0.0.1", "appendfsync no"] {
-        assert!(!run("check_services", "3", &format!("{new}\n{change}")), "{change}");
+    let is_armed = || Path::new(&node.path("redis.service.d/havre-gate-")).exists();
+    let old = format!("dir {data}");
+    assert!(run("postconfig", &old) && run("start_prim", &old) && is_armed());
+    node.write("data/appendonly.aof", "");
+    for place in ["dir /opt".to_owned(), format!("{old}/copy")] {
+        assert!(run("check_services", &place), "the edit is not in effect");
+        assert!(!run("approve_start", &place), "{place}");
     }
+    for change in ["bind 127.0.0.1", "appendfsync no"] {
+        assert!(run("approve_start", &format!("{old}\n{change}")), "{change}");
+        assert!(node.read("redis.conf").contains(&format!("# Replaced by Havre: {change}")));
+    }
+    assert!(run("stop_prim PRIM PRIM start", &old) && is_armed());
+    assert!(run("stop_prim PRIM WAIT stop", &old) && !is_armed());
+
     fs::remove_file(node.path("redis-cli")).expect("it exists");
-    assert!(!run("check_services", "2", &new));
+    assert!(!run("check_services", &old));
     assert!(node.read("output").starts_with("cannot probe: "), "{}", node.read("output"));
 }
 
@@ -396,7 +470,7 @@ const REDIS_STUB: &str = r#"server_commands() { echo "redis-server $REDIS_CONF";
 
 #[test]
 fn redis_gets_its_data_and_its_password_back_before_it_starts() {
-    havre_harness::need::programs(&["setpriv"]);
+    havre_harness::need::programs(&["setpriv", "flock"]);
     let node = CheckedNode::new(&[("redis-server", "echo v=7.0.15")]);
     let (conf, data) = (node.path("redis.conf"), node.path("data"));
     let variables = [("REDIS_CONF", &*conf), ("STUBS", REDIS_STUB)];
@@ -441,7 +515,7 @@ fn a_checker_waits_only_once_for_a_hung_systemd_and_still_notices_failures() {
 
 #[test]
 fn redis_gets_its_append_only_file_back_before_it_starts() {
-    havre_harness::need::programs(&["setpriv"]);
+    havre_harness::need::programs(&["setpriv", "flock"]);
     let node = CheckedNode::new(&[]);
     let (conf, reset) = (node.path("redis.conf"), format!("dir {}", node.path("data")));
     let settings_after_start = |accept_loss| {

@@ -73,6 +73,7 @@ macro_rules! template {
     };
     (database $module:literal) => {
         template!($module: "application.sh", "check_services", "postconfig", "settings.sh",
+            "approve_start", "gate.sh", "places.sh",
             "start_prim", "stop_prim")
     };
     ($module:literal: $($script:literal),*) => {

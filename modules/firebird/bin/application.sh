@@ -88,27 +88,46 @@ $block}
     set_in_files "$1" "$line" ${files:-"$FIREBIRD_ETC/$top"}
 )
 
-# Notes where the databases are, because a running Firebird follows a changed alias at once. Fails
-# if an alias has lost its database, so that a restart restores it. An alias that was added since
-# the last `module config` does not hold the other databases back.
-while_running() {
-    look_at_server && [ -e "$ACCEPTED" ] || return 0
+# Prints a line of the history for each alias, or "missing ALIAS PATH" if it has lost its database.
+# An alias that was added since the last `module config` does not hold the other databases back.
+alias_places() {
     all=$(vital_settings)
     accepted_settings | while read -r kind alias path; do
         [ "$kind" = data ] || continue
         now=$(printf '%s\n' "$all" | value_of "$alias")
-        [ "${now:-$path}" != "$path" ] || continue
-        insist_on_replicated "$now"
-        [ -e "$now" ] || ! [ -e "$path" ] || fail "$alias names $now, which does not exist"
+        if [ "${now:=$path}" != "$path" ]; then
+            is_replicated "$now" || ! is_replicated "$path" || kind=outside
+            [ -e "$now" ] || ! [ -e "$path" ] || kind=missing
+        fi
+        say "$kind $alias $now"
+    done
+}
+
+# Notes the lines of alias_places whose kind matches $1. Fails if a restart must restore an alias.
+follow_aliases() {
+    look_at_server && [ -e "$ACCEPTED" ] || return 0
+    places=$(alias_places)
+    say "$places" | grep -E "^($1) " | extend_history
+    say "$places" | while read -r kind alias now; do
+        [ "$kind" != missing ] || fail "$alias names $now, which does not exist"
+        [ "$kind" != outside ] || insist_on_replicated "$now"
     done || exit 1
-    note_places
-    ! has_started_anew || insist_on_accepted
+}
+
+# A running Firebird follows a changed alias at once, so the gate cannot prevent that.
+while_running() {
+    follow_aliases 'data|outside'
+}
+
+before_handover() {
+    import_outside_data
 }
 
 before_start() {
     look_at_server || return 0
+    import_outside_data
     restore_settings
-    while_running
+    follow_aliases data
 }
 
 # Logs in with an account that does not exist. To reject the login, the server must read its

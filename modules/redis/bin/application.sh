@@ -56,8 +56,15 @@ vital_settings() {
     done
 }
 
+has_file_named() {
+    [ -e "$DATA/$1" ] || [ -e "$DATA/$(setting appenddirname appendonlydir)/$1.manifest" ]
+}
+
 holds_data() {
     is_replicated "$(accepted dir)" || return
+    # The server's files may have been renamed together with the setting.
+    [ "$1" = dir ] || has_file_named "$2" || ! has_file_named "$(vital_settings | value_of "$1")" ||
+        return 1
     for name in appenddirname appendfilename dbfilename; do
         ! [ -e "$(accepted dir)/$(accepted $name)" ] || return 0
     done
@@ -91,12 +98,6 @@ restore_setting() {
     say "warning: $1 was $(setting "$1" "$3") in $REDIS_CONF, which loses keys: setting it to $2"
     change_setting "$1" "$2"
     setting "$1" "$3" | grep -qix "$2" || fail "the server would lose keys: set $1 $2 for it"
-}
-
-insist_on_durable() {
-    [ "${ACCEPT_LOSS:-no}" = yes ] || ! has_append_only_file ||
-        printf '%s\n' "$(setting appendonly) $(setting appendfsync)" | grep -qix 'yes always' ||
-        fail "the server was started with settings that lose keys"
 }
 
 # Refuses a start that would lose keys. With `appendonly yes` the server loads only its append-only
