@@ -123,6 +123,8 @@ fn a_process_of_the_start_script_that_dies_is_restarted_although_its_checker_can
     assert!(comes_true(|| path("no-tool.probed").exists()));
     fs::write(path("no-tool"), "").expect("writes");
     assert!(comes_true(|| node.reports("cannot run its probe")));
+    assert!(node.systemctl("restart havre"));
+    assert!(comes_true(|| node.reports("cannot run its probe")));
     fs::remove_file(path("alive")).expect("it exists");
     assert!(comes_true(|| path("alive").exists()), "the application stays down");
 }

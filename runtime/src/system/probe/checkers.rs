@@ -57,7 +57,7 @@ impl<P: SystemProbes> Probes<P> {
     /// Lets the module's checkers run its programs, if it has a `<user>` element.
     pub(crate) fn configure(&self, state_dir: &Path, module: &InstalledModule) {
         let Some(place) = ScriptPlace::of(state_dir, module) else { return self.remove(module.id) };
-        let fallback = FallbackProbe::of(&module.name, &module.config);
+        let fallback = FallbackProbe::of(&module.name, &module.config, &place.user_var);
         let programs = ModulePrograms { programs: P::programs(place), fallback };
         self.scripts.borrow_mut().insert(module.id, Rc::new(programs));
     }

@@ -4,7 +4,13 @@
 //!
 //! Like any probe, this one only reports a finding. The checker in `core` decides what follows.
 
-use std::{cell::Cell, collections::BTreeSet, time::Duration};
+use std::{
+    cell::Cell,
+    collections::BTreeSet,
+    fs,
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use havre_core::{
     checks::settings::ChecksSettings,
@@ -12,14 +18,23 @@ use havre_core::{
     ids::CheckerId,
     probe::Finding,
 };
-use tokio::time::{Instant, timeout};
+use tokio::{
+    task::spawn_local,
+    time::{Instant, timeout},
+};
 
 use super::SystemProbes;
-use crate::{node::server::on_a_thread, system::watchdog::started_services};
+use crate::{
+    node::server::on_a_thread,
+    system::{store::write_private, watchdog::started_services},
+};
 
 /// A failing checker program begins its output with these words if it lacks a tool of its own. The
 /// exit status precedes them in the finding.
 const CANNOT_PROBE: &str = ": cannot probe: ";
+/// A shell exits like this if a command is not executable or not found (POSIX, "Exit Status for
+/// Commands").
+const NO_COMMAND: [&str; 2] = ["exit status: 126", "exit status: 127"];
 /// How long the service manager may take for all services together.
 const ANSWER_LIMIT: Duration = Duration::from_secs(5);
 /// A script's processes that end sooner may be mere helpers of the start.
@@ -38,6 +53,19 @@ enum ApplicationHome {
 }
 
 impl ApplicationHome {
+    fn stored_name(self) -> Option<&'static [u8]> {
+        match self {
+            Self::Unknown { .. } => None,
+            Self::Scripts => Some(b"scripts"),
+            Self::Elsewhere => Some(b"elsewhere"),
+        }
+    }
+
+    fn read(file: &Path) -> Option<Self> {
+        let name = fs::read(file).ok()?;
+        [Self::Scripts, Self::Elsewhere].into_iter().find(|it| it.stored_name() == Some(&name))
+    }
+
     fn after(self, finding: &Finding, has_processes: bool, now: Instant) -> Self {
         match (self, finding, has_processes) {
             (_, Finding::Up, true) => Self::Scripts,
@@ -54,13 +82,17 @@ impl ApplicationHome {
 
 pub(super) struct FallbackProbe {
     home: Cell<ApplicationHome>,
+    /// Keeps `home` over a reboot, which often follows the update that has broken the checker.
+    home_file: PathBuf,
+    /// Whether the module has `maxloop_retry`. Other modules take every exit status for a failure.
+    is_unattended: bool,
     services: Vec<String>,
     /// The checkers whose action starts the services again.
     checkers: BTreeSet<CheckerId>,
 }
 
 impl FallbackProbe {
-    pub(super) fn of(name: &str, config: &ModuleConfig) -> Self {
+    pub(super) fn of(name: &str, config: &ModuleConfig, user_var: &Path) -> Self {
         use CheckAction::{Restart, StopStart, Swap};
         let restarts = |it: &&CheckerConfig| matches!(it.action, Restart | StopStart | Swap);
         let restarting = config.checks.checkers.iter().filter(restarts);
@@ -70,6 +102,8 @@ impl FallbackProbe {
             .filter(|it| it.watches_application() && resources.contains(&it.resource.to_string()));
         Self {
             home: Cell::new(ApplicationHome::Unknown { processes_since: None }),
+            home_file: user_var.join("havre.application"),
+            is_unattended: config.service.maxloop_retry.is_some(),
             services: started_services(config.user.iter().flat_map(|user| &user.variables)),
             checkers: checkers.map(|it| it.id).collect(),
         }
@@ -84,7 +118,7 @@ impl FallbackProbe {
         programs: &P::Programs,
         deadline: Option<Instant>,
     ) -> Finding {
-        let finding = inability_in(&finding).map_or(finding, Finding::Unable);
+        let finding = self.inability_in(checker, &finding).map_or(finding, Finding::Unable);
         if !self.checkers.contains(&checker) {
             return finding;
         }
@@ -96,13 +130,41 @@ impl FallbackProbe {
         }
     }
 
+    fn inability_in(&self, checker: CheckerId, finding: &Finding) -> Option<String> {
+        let Finding::Down(text) = finding else { return None };
+        let lacks_command = self.is_unattended
+            && self.checkers.contains(&checker)
+            && NO_COMMAND.iter().any(|status| text.starts_with(status));
+        let stated = text.split_once(CANNOT_PROBE).map(|(_, why)| why.to_owned());
+        stated.or_else(|| lacks_command.then(|| format!("a command is missing ({text})")))
+    }
+
+    async fn learn_home(&self, finding: &Finding, has_processes: bool) {
+        let before = self.home.get();
+        let (home, file) =
+            (before.after(finding, has_processes, Instant::now()), self.home_file.clone());
+        self.home.set(home);
+        match home.stored_name() {
+            None => {
+                if let Some(stored) = on_a_thread(move || ApplicationHome::read(&file)).await {
+                    self.home.set(stored);
+                }
+            }
+            // No finding waits for this write. If it fails, the next daemon learns the home anew.
+            Some(name) if home != before => {
+                spawn_local(on_a_thread(move || drop(write_private(&file, name))));
+            }
+            Some(_) => {}
+        }
+    }
+
     async fn sign_of_death<P: SystemProbes>(
         &self,
         finding: &Finding,
         programs: &P::Programs,
     ) -> Option<String> {
         if let Ok(has_processes) = P::has_script_processes(programs).await {
-            self.home.update(|home| home.after(finding, has_processes, Instant::now()));
+            self.learn_home(finding, has_processes).await;
             if !has_processes && self.home.get() == ApplicationHome::Scripts {
                 return Some("all processes of the start script have ended".to_owned());
             }
@@ -119,17 +181,9 @@ async fn in_time<T>(deadline: Option<Instant>, look: impl Future<Output = Option
     timeout(limit, look).await.ok()?
 }
 
-fn inability_in(finding: &Finding) -> Option<String> {
-    match finding {
-        Finding::Unable(why) => Some(why.clone()),
-        Finding::Down(text) => text.split_once(CANNOT_PROBE).map(|(_, why)| why.to_owned()),
-        _ => None,
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use std::{collections::BTreeMap, path::Path};
+    use std::collections::BTreeMap;
 
     use havre_core::config::{cluster::ClusterConfig, module};
 
@@ -171,7 +225,16 @@ mod tests {
         let (nodes, history) = (vec!["a".to_owned()], Default::default());
         let cluster = ClusterConfig { port: 4800, nodes, lans: vec![], witness: None, history };
         let parsed = module::parse(Path::new("x"), text, &cluster, &BTreeMap::new());
-        let fallback = FallbackProbe::of("shop", &parsed.expect("a correct configuration").value);
+        let mut config = parsed.expect("a correct configuration").value;
+        let not_found = Finding::Down("exit status: 127".to_owned());
+        for (retry, checker, is_unable) in
+            [(None, 2, false), (Some(5), 1, false), (Some(5), 2, true)]
+        {
+            config.service.maxloop_retry = retry.map(Duration::from_secs);
+            let fallback = FallbackProbe::of("shop", &config, Path::new("x"));
+            assert_eq!(fallback.inability_in(CheckerId(checker), &not_found).is_some(), is_unable);
+        }
+        let fallback = FallbackProbe::of("shop", &config, Path::new("x"));
         assert_eq!(fallback.checkers, [CheckerId(2)].into());
         assert_eq!(fallback.services, ["db", "web"]);
     }
