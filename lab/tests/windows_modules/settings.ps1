@@ -131,10 +131,11 @@ Set-Content $bin/databases.conf "shop = $data/shop.fdb"
 Expect passes firebird/postconfig ''
 Expect passes firebird/start_prim '*shop had changed*'
 Expect-Line $bin/databases.conf "shop = $data/imported-*-own.fdb"
-Expect passes firebird/postconfig ''
+Set-Content $data/imported-*-own.fdb ('1' * 52)
 Set-Content $bin/databases.conf "shop = $data/shop.fdb"
-Expect passes firebird/postconfig ''
-Expect passes firebird/start_prim 'start fb4'
+Expect fails firebird/check_answer '*shop.fdb, which is older than*'
+Set-Content $bin/databases.conf ''
+Expect fails firebird/check_answer 'the alias shop has been removed'
 
 # PostgreSQL
 $env:SERVICES, $env:DIRECTORIES = 'pg17', "$PWD/pg `$1"

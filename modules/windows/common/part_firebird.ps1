@@ -116,6 +116,20 @@ function Edit-VitalSetting([object] $Service, [string] $Name, [string] $Value) {
     }
 }
 
+# The header page has the time of creation at offset 44, and the next transaction at 36 (ods.h).
+function Test-Older([string] $Place, [string] $Original) {
+    try {
+        $first, $second = $Place, $Original | ForEach-Object {
+            $page, $stream = [byte[]]::new(52), [IO.File]::Open($_, 'Open', 'Read', 'ReadWrite')
+            try { $null = $stream.Read($page, 0, 52) } finally { $stream.Dispose() }
+            -join (44, 48, 36 | ForEach-Object { [BitConverter]::ToUInt32($page, $_).ToString('D10') })
+        }
+    } catch {
+        return $false
+    }
+    $first -lt $second
+}
+
 # An update can reset SecurityDatabase, but only an administrator points an alias at another file.
 function Test-Copy([string] $Name, [string] $Original, [string] $Place) {
     $Name -ne 'SecurityDatabase'

@@ -1,6 +1,7 @@
-# Remembers where the application has used its data, so that no node opens an abandoned copy. This is
-# the counterpart of modules/common/places.sh, which explains the history. Here the history also
-# holds the accepted values of a replicated settings file, because only the primary can read those.
+# Remembers where the application has used its data, so that no node opens an abandoned copy
+# (docs/adr/0034-vital-settings.md). The *history* is a replicated table of settings that only grows.
+# The kind outside means that the server has switched to unreplicated data. The history also holds
+# the accepted values of a replicated settings file, because only the primary can read those.
 
 function Get-HistoryFile([object] $Service) {
     "$("$env:DIRECTORIES".Split('|')[0])/.havre-data-places-$($Service.Name).csv"
@@ -23,36 +24,29 @@ function Get-PlaceHistory([object] $Service) {
     if (Test-Beginning $shared $own) { $own } else { $shared }
 }
 
-# Returns the accepted settings. An accepted place counts until the history shows that move. From
-# then on, the history's last place counts.
+# Returns the accepted settings, with the places at which the data were last used.
 function Get-AcceptedSetting([object] $Service) {
     $history = @(Get-PlaceHistory $Service | Where-Object Kind -NE outside)
     foreach ($setting in Read-Table (Get-AcceptedFile $Service)) {
-        $used = @($history | Where-Object Name -EQ $setting.Name | ForEach-Object Value)
-        $since = $used.Where({ $_ -eq $setting.Former }, 'SkipUntil')
-        if (-not $since.Count) { $since = $used }
+        $last = Find-Setting $history $setting.Name
         if ($setting.Source -eq 'replicated') {
-            if (-not $used.Count) { continue }
-            $setting.Value = $used[-1]
-        } elseif ($setting.Kind -in 'data', 'alias' -and $since -contains $setting.Value) {
-            $setting.Value = $used[-1]
+            if (-not $last) { continue }
+            $setting.Value = $last.Value
+        } elseif ($last -and $setting.Kind -in 'data', 'alias') {
+            $setting.Value = $last.Value
         }
         $setting
     }
 }
 
-# Adds those $Settings to the history that are not yet the last of their name. If a setting has no
-# row yet, its accepted place goes first, because the other node may still have it.
+# Adds those $Settings to the history that are not yet the last of their name.
 function Add-PlaceHistory([object] $Service, [object[]] $Settings) {
     $history, $own = @(Get-PlaceHistory $Service), (Get-OwnHistoryFile $Service)
-    $count, $accepted = $history.Count, @(Get-AcceptedSetting $Service)
+    $count = $history.Count
     foreach ($setting in $Settings) {
-        $first = if ($history.Name -notcontains $setting.Name) { Find-Setting $accepted $setting.Name }
-        foreach ($row in $first, $setting | Where-Object { $_ }) {
-            $last = Find-Setting $history $row.Name
-            if ($last -and $last.Value -eq $row.Value) { continue }
-            $history += $row | Select-Object Kind, Name, Value
-        }
+        $last = Find-Setting $history $setting.Name
+        if ($last -and $last.Value -eq $setting.Value) { continue }
+        $history += $setting | Select-Object Kind, Name, Value
     }
     if ($history.Count -gt $count) {
         try {
@@ -89,8 +83,12 @@ function Register-Place([object] $Service, [string[]] $Kinds, [switch] $HasServe
     $rows = foreach ($place in $watched) {
         $name = $place.Name
         $used = (Find-Setting $present $name).Value
-        if (-not $used -or $used -eq $place.Value) {
+        if (-not $used -and $place.Kind -eq 'alias' -and (Test-Harm $Service $place)) {
+            $lost = "the alias $name has been removed"
+        } elseif (-not $used -or $used -eq $place.Value) {
             $place
+        } elseif ($HasServed -and (Test-Older $used $place.Value)) {
+            $lost = "$name names $used, which is older than $($place.Value)"
         } elseif (-not (Test-Replicated $used)) {
             $outside = $used
             if ($HasServed) { Format-Setting outside $name $used }
@@ -104,6 +102,9 @@ function Register-Place([object] $Service, [string[]] $Kinds, [switch] $HasServe
     if ($outside) { Assert-Kept $outside }
     if ($lost) { throw $lost }
 }
+
+# A part replaces this function if it can tell that the data at $Place lag behind the $Original.
+function Test-Older([string] $Place, [string] $Original) { $false }
 
 # A part replaces this function if its data can be imported.
 function Test-Copy([string] $Name, [string] $Original, [string] $Place) { $false }

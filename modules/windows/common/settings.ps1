@@ -9,11 +9,10 @@
 # It may also define Test-Copy N A B, which returns whether the data at B descend from those at A.
 . "$PSScriptRoot\places.ps1"
 
-# $Source says whether the setting comes from a replicated file. Former is the value that was
-# accepted before this one.
+# $Source says whether the setting comes from a replicated file.
 function Format-Setting([string] $Kind, [string] $Name, [string] $Value,
     [ValidateSet('local', 'replicated')] [string] $Source = 'local') {
-    [pscustomobject] @{ Kind = $Kind; Name = $Name; Value = $Value; Source = $Source; Former = '' }
+    [pscustomobject] @{ Kind = $Kind; Name = $Name; Value = $Value; Source = $Source }
 }
 
 function Get-AcceptedFile([object] $Service) {
@@ -49,16 +48,12 @@ function Find-Setting([object[]] $Settings, [string] $Name) {
 
 function Save-Setting([object] $Service) {
     if (-not (Test-Path function:Get-VitalSetting)) { return }
-    $settings, $before = @(Get-VitalSetting $Service), @(Read-Table (Get-AcceptedFile $Service))
+    $settings = @(Get-VitalSetting $Service)
     if ($settings.Kind -contains 'access' -and (Test-ShutOut $Service)) {
         $settings = @($settings | Where-Object { $_.Kind -ne 'access' -or $_.Source -ne 'local' })
     }
-    foreach ($setting in $settings) {
-        $old = Find-Setting $before $setting.Name
-        $setting.Former = if ($old.Value -eq $setting.Value) { $old.Former } else { $old.Value }
-    }
     Write-Table (Get-AcceptedFile $Service) $settings
-    Save-ReplicatedSetting $Service $settings
+    Save-ReplicatedSetting $Service @($settings | Where-Object Kind -NE data)
 }
 
 # A node that cannot read the replicated file has empty values.
@@ -113,8 +108,10 @@ function Restore-Setting([object] $Service) {
             throw ("$name has changed on this node, and cannot be restored: correct it, or " +
                 "accept it with: $remedy")
         }
+        $how = "follow it with: $remedy"
+        if ($wanted.Kind -in 'data', 'alias') { $how = 'restart the service on the primary with it' }
         ("warning: $name had changed to `"$present`" on this node, and was restored. To keep " +
-            "such a change, follow it with: $remedy")
+            "such a change, $how")
     }
     if (-not (Test-Path -LiteralPath (Get-AcceptedFile $Service))) { return }
     Assert-Start $Service
