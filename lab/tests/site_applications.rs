@@ -87,19 +87,29 @@ fn samba_is_protected() {
 }
 
 #[test]
-fn systemd_does_not_start_redis_on_a_copy_and_havre_brings_it_back() {
+fn redis_keeps_its_writes_whatever_was_changed_before_a_restart_by_systemd() {
     need::servers();
     need::programs(&["redis-server", "redis-cli"]);
     let script = r#"node1 sh -c '
         ask() { redis-cli --no-auth-warning -a try "$@" 2>/dev/null; }
+        soon() { for try in $(seq 300); do ask $1 | grep -q $2 && return; sleep 0.2; done; false; }
+        checkers() { havre checker $1 -m redis; havre errd $1 -m redis; }
+        ask config set appendonly no
+        soon "info persistence" aof_enabled:1 && ask append kept a
+        soon "info persistence" aof_rewrite_in_progress:0
+
+        checkers off
+        ask config set appendonly no; ask config rewrite; ask append kept b
+        # A snapshot states its time in whole seconds.
+        sleep 1; systemctl restart redis-server
+
         cd /var/lib/redis && install -d -o redis copy && cp -a appendonlydir copy
-        ask set late kept
+        ask append kept c
         echo dir $PWD/copy >>/etc/redis/redis.conf
-        havre checker off -m redis
         systemctl restart redis-server || start=refused
-        havre checker on -m redis
-        for try in $(seq 300); do [ "$(ask ping)" = PONG ] && break; sleep 0.2; done
-        echo "the start was $start, and the write was $(ask get late)"'"#;
+        checkers on
+        soon ping PONG
+        echo "the copy was $start, and $(ask get kept) were kept"'"#;
     lab_try_with(&shipped("redis"), &["--faults", "none", "--shell", script])
-        .ends(0, "the start was refused, and the write was kept");
+        .ends(0, "the copy was refused, and abc were kept");
 }

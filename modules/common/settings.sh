@@ -25,6 +25,8 @@ DURABLE_WRITE='rm -f -- "$0.new" && cat >"$0.new" && sync "$0.new" && mv -- "$0.
     sync "${0%/*}" || { rm -f -- "$0.new"; exit 1; }'
 
 # shellcheck source=/dev/null
+. "${0%/*}/links.sh"
+# shellcheck source=/dev/null
 . "${0%/*}/places.sh"
 # shellcheck source=/dev/null
 . "${0%/*}/gate.sh"
@@ -38,7 +40,7 @@ note_settings() (
     skipped=none former=/dev/null
     ! shuts_clients_out || skipped=access
     ! [ -e "$ACCEPTED" ] || former=$ACCEPTED
-    vital_settings | sed "/^$skipped /d" | with_former_places "$former" | write_durably "$ACCEPTED"
+    vital_settings | sed "/^$skipped /d" | with_moves "$former" | write_durably "$ACCEPTED"
 )
 
 # Prints the value of the setting $1 from input in the form of vital_settings.
@@ -58,7 +60,12 @@ in_effect() {
 }
 
 while_running() {
-    send_history
+    send_record
+}
+
+before_handover() {
+    import_outside_data
+    note_stop
 }
 
 # Fails if the server would not open the data that it has used last.
@@ -99,8 +106,10 @@ restore_settings() {
         [ "$(printf '%s\n' "$all" | value_of "$vital")" = "$wanted" ] ||
             fail "$vital has changed on this node, and cannot be restored: correct it, or accept" \
                 "it with: havre module config -m ${SAFEMODULE:-MODULE}"
+        how="follow it with"
+        [ "$kind" != data ] || how="make it while the module is stopped, and run"
         say "warning: $vital had changed to \"$present\" on this node, and was restored." \
-            "To keep such a change, follow it with: havre module config -m ${SAFEMODULE:-MODULE}"
+            "To keep such a change, $how: havre module config -m ${SAFEMODULE:-MODULE}"
     done 3<<END
 $(accepted_settings)
 END
@@ -137,13 +146,6 @@ set_in_files() {
     done
     [ "$is_set" = yes ] || edit_file "$1" prepend
     unset LINE
-}
-
-# Runs the command $2... as the owner of $1, who could otherwise use a link to make root write.
-as_owner_of() {
-    owner=$(stat -c %u:%g -- "$1" 2>/dev/null) || return
-    shift
-    setpriv --reuid="${owner%:*}" --regid="${owner#*:}" --keep-groups "$@"
 }
 
 # Fails if the file $1 stays as it is.

@@ -198,7 +198,8 @@ fn the_lock_of_a_dead_mysql_is_removed_and_its_other_directories_must_be_replica
 }
 
 /// Accepts the application's present settings, as `module config` does.
-const ACCEPT: &str = r#". "${0%/*}/services.sh"; eval "${STUBS:-}"; look_at_server; note_settings"#;
+const ACCEPT: &str = r#". "${0%/*}/services.sh"; eval "${STUBS:-}"; look_at_server
+    note_settings 2>&1"#;
 
 /// Prepares a start, and returns the errors and then the values of the vital settings.
 fn settings_at_start(node: &CheckedNode, module: &str, variables: &[(&str, &str)]) -> String {
@@ -335,14 +336,44 @@ impl FirebirdPair {
 fn only_a_new_decision_leads_away_from_the_place_that_served_last() {
     let pair = FirebirdPair::new();
     assert_eq!(pair.start(0), "data/x");
-    pair.run(0, "data/y", "postconfig");
-    assert_eq!(pair.start(0), "data/y");
+    pair.run(1, "data/y", "postconfig");
+    assert_eq!(pair.start(1), "data/x", "a copy of a running database lacks writes");
+    for (old, new) in [("data/x", "data/y"), ("data/y", "data/x"), ("data/x", "data/y")] {
+        pair.run(0, old, "stop_prim PRIM STOP stop");
+        (0..2).for_each(|_| pair.run(0, new, "postconfig"));
+        assert_eq!([pair.start(0), pair.start(1)], [new; 2]);
+    }
+    pair.run(0, "data/y", "stop_prim PRIM STOP stop");
     pair.run(1, "data/x", "postconfig");
-    assert_eq!(pair.start(1), "data/y", "this node has missed the move");
-    pair.run(0, "data/x", "postconfig");
-    assert_eq!([pair.start(0), pair.start(1)], ["data/x"; 2], "the move is undone");
-    pair.run(1, "data/z", "check_services");
-    assert_eq!(pair.start(0), "data/z", "a decision counts only once");
+    pair.run(0, "data/z", "postconfig");
+    assert_eq!(pair.start(1), "data/y", "this node has only missed a move");
+    assert_eq!(pair.start(0), "data/y", "a move lapses once the old data have served again");
+}
+
+#[test]
+fn firebird_follows_no_older_copy_and_misses_no_alias() {
+    let pair = FirebirdPair::new();
+    let (node, header) = (&pair.0[0], |next: char| format!("{:36}{next:16}", ""));
+    node.write("data/x", &header('2'));
+    for copy in ["data/y", "outside"] {
+        node.write(copy, &header('1'));
+        pair.run(0, copy, "check_services");
+        assert_eq!(pair.start(0), header('2'), "{copy}");
+    }
+    node.write("databases.conf", "");
+    let checker = r#"SERVICES= "${0%/*}/check_services""#;
+    let output = node.refusals("firebird", checker, &[("FIREBIRD_ETC", &node.path(""))]);
+    assert_eq!(output, "error: the alias shop has been removed\n");
+}
+
+#[test]
+fn data_behind_a_link_are_brought_back_before_a_start() {
+    let pair = FirebirdPair::new();
+    let (link, target) = (pair.0[0].path("data/x"), pair.0[0].path("outside"));
+    fs::remove_file(&link).expect("it exists");
+    std::os::unix::fs::symlink(&target, &link).expect("links");
+    assert_eq!(pair.start(0), "outside");
+    assert!(!Path::new(&link).is_symlink());
 }
 
 #[test]

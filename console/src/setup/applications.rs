@@ -73,7 +73,7 @@ macro_rules! template {
     };
     (database $module:literal) => {
         template!($module: "application.sh", "check_services", "postconfig", "settings.sh",
-            "approve_start", "gate.sh", "places.sh",
+            "approve_start", "gate.sh", "links.sh", "places.sh",
             "start_prim", "stop_prim")
     };
     ($module:literal: $($script:literal),*) => {
@@ -106,7 +106,7 @@ const ON_LINUX: &[KnownApplication] = &[
         about: words::about_database,
         mode: ServiceMode::Mirror,
         template: template!(
-            "postgresql": "check_answer", "postgresql.sh", "start_prim", "stop_prim"
+            "postgresql": "check_answer", "links.sh", "postgresql.sh", "start_prim", "stop_prim"
         ),
         questions: &[
             ADDRESS,

@@ -88,46 +88,58 @@ $block}
     set_in_files "$1" "$line" ${files:-"$FIREBIRD_ETC/$top"}
 )
 
-# Prints a line of the history for each alias, or "missing ALIAS PATH" if it has lost its database.
+# Prints when the database $1 was created, and its next transaction, in a form that sorts. The
+# header page has them at the offsets 44 and 36 (Firebird's ods.h).
+progress_of() {
+    od -An -tu4 -j 36 -N 16 -- "$1" 2>/dev/null | awk '{ printf "%s.%s.%s", $3, $4, $1 }'
+}
+
+# Prints a line of the record for each alias, and a line "error TEXT" if a restart must restore it.
 # An alias that was added since the last `module config` does not hold the other databases back.
 alias_places() {
     all=$(vital_settings)
     accepted_settings | while read -r kind alias path; do
         [ "$kind" = data ] || continue
-        now=$(printf '%s\n' "$all" | value_of "$alias")
-        if [ "${now:=$path}" != "$path" ]; then
-            is_replicated "$now" || ! is_replicated "$path" || kind=outside
-            [ -e "$now" ] || ! [ -e "$path" ] || kind=missing
+        now=$(say "$all" | value_of "$alias")
+        say "data $alias $path"
+        if link=$(outward_link "$path"); then
+            say "error $link is a link to data that are not replicated"
+        elif [ "$now" = "$path" ]; then
+            :
+        elif [ -z "$now" ]; then
+            ! holds_data "$alias" "$path" || say "error the alias $alias has been removed"
+        elif ! is_replicated "$path"; then
+            say "data $alias $now"
+        elif [ -e "$path" ] && ! [ -e "$now" ]; then
+            say "error $alias names $now, which does not exist"
+        elif is_older "$(progress_of "$now")" "$(progress_of "$path")"; then
+            say "error $alias names $now, which is older than $path"
+        elif is_replicated "$now"; then
+            say "data $alias $now"
+        else
+            say "note outside:$alias $now"
+            say "error $alias names $now, which is not replicated"
         fi
-        say "$kind $alias $now"
     done
-}
-
-# Notes the lines of alias_places whose kind matches $1. Fails if a restart must restore an alias.
-follow_aliases() {
-    look_at_server && [ -e "$ACCEPTED" ] || return 0
-    places=$(alias_places)
-    say "$places" | grep -E "^($1) " | extend_history
-    say "$places" | while read -r kind alias now; do
-        [ "$kind" != missing ] || fail "$alias names $now, which does not exist"
-        [ "$kind" != outside ] || insist_on_replicated "$now"
-    done || exit 1
 }
 
 # A running Firebird follows a changed alias at once, so the gate cannot prevent that.
 while_running() {
-    follow_aliases 'data|outside'
-}
-
-before_handover() {
-    import_outside_data
+    look_at_server && [ -e "$ACCEPTED" ] || return 0
+    places=$(alias_places)
+    { say "$places" | grep -v '^error '; say 'note :state running'; } | update_record
+    wrong=$(say "$places" | sed -n 's/^error //p' | head -n 1)
+    [ -z "$wrong" ] || fail "$wrong"
 }
 
 before_start() {
-    look_at_server || return 0
+    look_at_server && [ -e "$ACCEPTED" ] || return 0
     import_outside_data
+    accepted_settings | while read -r kind _ path; do
+        [ "$kind" != data ] || reclaim_links "$path"
+    done || exit 1
     restore_settings
-    follow_aliases data
+    while_running
 }
 
 # Logs in with an account that does not exist. To reject the login, the server must read its

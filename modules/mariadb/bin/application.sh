@@ -107,7 +107,13 @@ change_setting() (
 before_start() {
     look_at_server
     restore_settings
+    reclaim_links "${DATA%/}"
     insist_on_replicated "$DATA"
+    for entry in "$DATA"/*; do
+        # Sockets and text logs may lie elsewhere.
+        case $entry in */ibdata* | */ib_logfile*) ;; *) [ -d "$entry" ] || continue ;; esac
+        reclaim_links "$entry"
+    done
     note_places
     objection=$(objection_to_data)
     [ -z "$objection" ] || fail "$objection"

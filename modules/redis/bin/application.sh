@@ -100,12 +100,55 @@ restore_setting() {
     setting "$1" "$3" | grep -qix "$2" || fail "the server would lose keys: set $1 $2 for it"
 }
 
+# `CONFIG SET appendonly no` leaves a stale append-only file, which the next start would load.
+while_running() {
+    send_record
+    [ "${ACCEPT_LOSS:-no}" != yes ] && look_at_server && has_append_only_file || return 0
+    if [ "$(unit_property MainPID "$(in_order | head -n 1)")" = 0 ] && [ -z "$(ask ping)" ]; then
+        setting appendonly no | grep -qix yes || continue_from_snapshot
+        return 0
+    fi
+    if ask 'config get appendonly' 'config get appendfsync' | grep -qxE 'no|everysec'; then
+        say "warning: the server ran with settings that lose keys: switching them back"
+        ask 'config set appendfsync always' 'config set appendonly yes' >/dev/null
+    fi
+    # The server does not stop while it writes its first append-only file.
+    case ${0##*/} in stop_*) wait_until "$START_LIMIT_S" is_not_rewriting ;; esac
+    return 0
+}
+
+is_not_rewriting() {
+    ! ask 'info persistence' | grep -qE '^aof_rewrite_(in_progress|scheduled):1'
+}
+
+# Sends commands without a long wait. The password must not appear on a command line.
+ask() {
+    printf '%s\n' "auth $(setting requirepass none)" "$@" | ANSWER_LIMIT_S=2 client 2>/dev/null
+}
+
+# Replaces the append-only file with the snapshot, if this node's server has begun that snapshot
+# after its last write to the file. The snapshot's header has that time in the field ctime. An
+# append-only file may begin with a snapshot, and version 7 converts such a single file.
+continue_from_snapshot() {
+    set -- "$DATA/$(setting dbfilename dump.rdb)" "$DATA/$(setting appendfilename appendonly.aof)" \
+        "$DATA/$(setting appenddirname appendonlydir)"
+    [ -f "$1" ] && at=$(head -c 128 "$1" | LC_ALL=C grep -abom 1 ctime) || return 0
+    begun=$(od -An -tu4 --endian=little -j $((${at%%:*} + 6)) -N 4 "$1" | tr -d ' ')
+    [ -z "$(find "$2" "$3" -type f -newermt "@$begun" 2>/dev/null)" ] || return 0
+    say "warning: appendonly was switched off, so the server continues from $1"
+    # shellcheck disable=SC2016 # for the inner shell
+    as_owner_of "$DATA/." sh -c 'umask 007; exec <"$1"; '"$DURABLE_WRITE"'
+        ! [ -e "$2" ] || { rm -rf -- "$2.stale" && mv -- "$2" "$2.stale" && sync "${0%/*}"; }' \
+        "$2" "$1" "$3"
+}
+
 # Refuses a start that would lose keys. With `appendonly yes` the server loads only its append-only
 # file. If that file is missing, the server starts empty and later overwrites the snapshot. A
 # snapshot without keys is smaller than 97 bytes.
 before_start() {
     look_at_server || return 0
     restore_settings
+    reclaim_links "$DATA/$(setting appenddirname appendonlydir)"
     insist_on_replicated "$DATA"
     note_places
     snapshot=$(find "$DATA/$(setting dbfilename dump.rdb)" -size +96c 2>/dev/null)
@@ -123,14 +166,18 @@ before_start() {
 # The client also succeeds if the reply is NOAUTH, LOADING or BUSY.
 application_answers() {
     look_at_server || return 0
+    client ping
+}
+
+client() {
     port=$(in_effect port "$(setting port 6379)")
     if [ -n "$(setting unixsocket)" ]; then
-        set -- -s "$(setting unixsocket)"
+        set -- -s "$(setting unixsocket)" "$@"
     elif [ "$port" != 0 ]; then
         host=$(setting bind '*' | sed 's/ .*//; s/^-//; s/^\*$/127.0.0.1/; s/^::\*$/::1/')
-        set -- -h "$host" -p "$port"
+        set -- -h "$host" -p "$port" "$@"
     else
         return 0
     fi
-    in_time "$CLIENT" "$@" ping
+    in_time "$CLIENT" "$@"
 }
