@@ -1,0 +1,323 @@
+//! Tests how the database modules keep their vital settings and the places of their data.
+
+use std::{fs, path::Path};
+
+use super::CheckedNode;
+
+/// Accepts the application's present settings, as `module config` does.
+const ACCEPT: &str = r#". "${0%/*}/services.sh"; eval "${STUBS:-}"; look_at_server
+    note_settings 2>&1"#;
+
+/// Prepares a start, and returns the errors and then the values of the vital settings.
+fn settings_at_start(node: &CheckedNode, module: &str, variables: &[(&str, &str)]) -> String {
+    let script = r#". "${0%/*}/services.sh"; eval "${STUBS:-}"; exec 2>&1; before_start
+        echo "error: $(vital_settings | cut -d ' ' -f 3- | paste -sd '|')""#;
+    let output = node.refusals(module, script, variables);
+    output.trim_start_matches("error: ").trim_end().replace(&node.path(""), "")
+}
+
+#[test]
+fn mariadb_gets_its_data_and_its_clients_back_before_it_starts() {
+    havre_harness::need::programs(&["mariadbd", "mariadb-admin", "setpriv"]);
+    let node = CheckedNode::new(&[]);
+    let (conf, data) = (node.path("my.cnf"), node.path("data"));
+    let variables = [("MYSQL_CONF", &*conf)];
+    fs::create_dir(node.path("data/mysql")).expect("the folder is writable");
+    let usual = format!("[mysqld]\ndatadir = {data}\n");
+    node.write("my.cnf", &format!("!include {}\n", node.path("server.cnf")));
+    let after = |settings: &str| {
+        node.write("server.cnf", &format!("{usual}{settings}\n"));
+        settings_at_start(&node, "mariadb", &variables)
+    };
+    assert!(after("datadir = /opt/other").contains("/opt/other, which is not replicated"));
+    node.write("server.cnf", &usual);
+    node.refusals("mariadb", ACCEPT, &variables);
+    for change in [
+        &format!("datadir = {data}/other"),
+        "innodb_flush_log_at_trx_commit = 2",
+        "log_bin = binlog",
+        "innodb_flush_log_at_trx_commit = 1\n[galera]\ninnodb_flush_log_at_trx_commit = 0",
+        "[mariadb]\ndatadir=/opt/other\nport = 3307\nskip-networking\nbind-address = 10.0.0.1",
+        "bind-address = ::1\n[mysqld2]\nbind-address = 127.0.0.2",
+    ] {
+        assert_eq!(after(change), "data|3306|1|1|0|*", "{change}");
+    }
+    assert!(node.read("server.cnf").ends_with("[mysqld2]\nbind-address = 127.0.0.2\n"));
+    assert_eq!(
+        after("bind-address = 10.0.0.9"),
+        "data|3306|1|1|0|10.0.0.9",
+        "it admits the clients"
+    );
+
+    fs::remove_dir(node.path("data/mysql")).expect("it is empty");
+    assert_eq!(
+        after(&format!("datadir = {data}/new")),
+        "data/new|3306|1|1|0|*",
+        "the data have moved"
+    );
+    fs::create_dir_all(node.path("data/new/mysql")).expect("the folder is writable");
+    assert_eq!(after(""), "data/new|3306|1|1|0|*", "a node with the old settings follows them");
+
+    node.write("server.cnf", &format!("{usual}bind-address = 127.0.0.1\n"));
+    node.refusals("mariadb", ACCEPT, &variables);
+    assert_eq!(
+        after("bind-address = 127.0.0.1"),
+        "data/new|3306|1|1|0|127.0.0.1",
+        "the address was accepted, and the old place is no new decision"
+    );
+}
+
+#[test]
+fn firebird_gets_its_databases_and_its_clients_back_before_it_starts() {
+    havre_harness::need::programs(&["setpriv", "flock"]);
+    let node = CheckedNode::new(&[("isql-fb", "")]);
+    let (files, database) = (node.path(""), node.path("data/shop.fdb"));
+    let variables = [("FIREBIRD_ETC", &*files)];
+    node.write("data/shop.fdb", "");
+    node.write("databases.conf", &format!("shop = {database}\n"));
+    node.write("firebird.conf", "");
+    node.refusals("firebird", ACCEPT, &variables);
+    for aliases in ["", "shop = /opt/copy.fdb\n"] {
+        node.write("databases.conf", aliases);
+        node.write("firebird.conf", "RemoteBindAddress = localhost\n");
+        assert_eq!(settings_at_start(&node, "firebird", &variables), "data/shop.fdb|3050|");
+    }
+
+    let point_at = |name: &str| node.write("databases.conf", &format!("shop = {files}data/{name}"));
+    let start = || settings_at_start(&node, "firebird", &variables);
+    let run = |script: &str| {
+        let script = format!(r#"SERVICES= sh "${{0%/*}}/{script}" 2>&1"#);
+        node.refusals("firebird", &script, &variables)
+    };
+    point_at("typo.fdb");
+    assert!(run("check_services").contains("typo.fdb, which does not exist"));
+    assert_eq!(start(), "data/shop.fdb|3050|");
+    for (name, script) in [("new.fdb", "check_services"), ("newer.fdb", "stop_prim")] {
+        node.write(&format!("data/{name}"), "");
+        point_at(name);
+        assert!(!start().contains(name), "the server has never used that alias");
+        node.write("application-was-started", "");
+        point_at(name);
+        assert_eq!(run(script), "");
+        point_at("shop.fdb");
+        node.write("data/shop.fdb", "a late write");
+        assert_eq!(start(), format!("data/{name}|3050|"), "the one that served last stays");
+    }
+}
+
+/// Two Firebird nodes with the alias `shop`. They share the first one's replicated directory.
+struct FirebirdPair([CheckedNode; 2]);
+
+impl FirebirdPair {
+    fn new() -> Self {
+        havre_harness::need::programs(&["setpriv", "flock"]);
+        let pair = Self([(); 2].map(|()| CheckedNode::new(&[("isql-fb", "")])));
+        pair.0[1].write("userconfig.xml", &pair.0[0].read("userconfig.xml"));
+        for name in ["data/x", "data/y", "data/z", "outside"] {
+            pair.0[0].write(name, name);
+        }
+        (0..2).for_each(|node| pair.run(node, "data/x", "postconfig"));
+        pair
+    }
+
+    /// Points the node's alias at `place`, and runs a script.
+    fn run(&self, node: usize, place: &str, script: &str) {
+        let (node, path) = (&self.0[node], self.0[0].path(place));
+        node.write("databases.conf", &format!("shop = {path}"));
+        node.write("application-was-started", "");
+        let script = format!(r#"SERVICES= "${{0%/*}}"/{script} 2>&1"#);
+        node.refusals("firebird", &script, &[("FIREBIRD_ETC", &node.path(""))]);
+    }
+
+    /// Returns the content of the database that the node opens.
+    fn start(&self, node: usize) -> String {
+        let node = &self.0[node];
+        let settings = settings_at_start(node, "firebird", &[("FIREBIRD_ETC", &node.path(""))]);
+        let (place, _) = settings.split_once('|').expect(&settings);
+        assert!(place.contains("data/"), "{place} is not replicated");
+        node.read(place)
+    }
+}
+
+#[test]
+fn only_a_new_decision_leads_away_from_the_place_that_served_last() {
+    let pair = FirebirdPair::new();
+    assert_eq!(pair.start(0), "data/x");
+    pair.run(1, "data/y", "postconfig");
+    assert_eq!(pair.start(1), "data/x", "a copy of a running database lacks writes");
+    for (old, new) in [("data/x", "data/y"), ("data/y", "data/x"), ("data/x", "data/y")] {
+        pair.run(0, old, "stop_prim PRIM STOP stop");
+        (0..2).for_each(|_| pair.run(0, new, "postconfig"));
+        assert_eq!([pair.start(0), pair.start(1)], [new; 2]);
+    }
+    pair.run(0, "data/y", "stop_prim PRIM STOP stop");
+    pair.run(1, "data/x", "postconfig");
+    pair.run(0, "data/z", "postconfig");
+    assert_eq!(pair.start(1), "data/y", "this node has only missed a move");
+    assert_eq!(pair.start(0), "data/y", "a move lapses once the old data have served again");
+}
+
+#[test]
+fn firebird_follows_no_older_copy_and_misses_no_alias() {
+    let pair = FirebirdPair::new();
+    let (node, header) = (&pair.0[0], |next: char| format!("{:36}{next:16}", ""));
+    node.write("data/x", &header('2'));
+    for copy in ["data/y", "outside"] {
+        node.write(copy, &header('1'));
+        pair.run(0, copy, "check_services");
+        assert_eq!(pair.start(0), header('2'), "{copy}");
+    }
+    node.write("databases.conf", "");
+    let checker = r#"SERVICES= "${0%/*}/check_services""#;
+    let output = node.refusals("firebird", checker, &[("FIREBIRD_ETC", &node.path(""))]);
+    assert_eq!(output, "error: the alias shop has been removed\n");
+}
+
+#[test]
+fn data_behind_a_link_are_brought_back_before_a_start() {
+    let pair = FirebirdPair::new();
+    let (link, target) = (pair.0[0].path("data/x"), pair.0[0].path("outside"));
+    fs::remove_file(&link).expect("it exists");
+    std::os::unix::fs::symlink(&target, &link).expect("links");
+    assert_eq!(pair.start(0), "outside");
+    assert!(!Path::new(&link).is_symlink());
+}
+
+#[test]
+fn an_unreplicated_copy_is_imported_if_it_has_served_last() {
+    for (script, next, content) in [
+        ("check_services", 0, "outside"),
+        ("stop_prim PRIM WAIT stop", 1, "outside"),
+        ("check_services", 1, "data/x"),
+    ] {
+        let pair = FirebirdPair::new();
+        pair.run(0, "outside", script);
+        assert_eq!([pair.start(next), pair.start(1 - next)], [content; 2], "{script}");
+        assert_eq!(pair.0[0].read("data/x"), "data/x");
+    }
+}
+
+#[test]
+fn firebird_keeps_its_included_files_and_the_blocks_of_its_aliases() {
+    havre_harness::need::programs(&["setpriv", "flock"]);
+    let node = CheckedNode::new(&[("isql-fb", r#"echo "$6" >"$SAFEUSERVAR/probed""#)]);
+    let (files, database) = (node.path(""), node.path("data/shop.fdb"));
+    let variables = [("FIREBIRD_ETC", &*files)];
+    node.write("data/shop.fdb", "");
+    node.write("databases.conf", &format!("shop = {database}\n{{\n  Temp = /tmp\n}}\n"));
+    node.write("firebird.conf", "SecurityDatabase = /accounts");
+    node.refusals("firebird", ACCEPT, &variables);
+    node.write("firebird.conf", "");
+    node.write("own.conf", "shop = /opt/copy.fdb {\nTemp = /tmp\n}\n");
+    for aliases in ["", "include  own.conf", "include $(this)/o*.conf\n"] {
+        node.write("databases.conf", aliases);
+        let settings = settings_at_start(&node, "firebird", &variables);
+        assert_eq!(settings, "data/shop.fdb|{|Temp=/tmp|}|3050||/accounts", "{aliases}");
+    }
+    node.write("firebird.conf", "RemoteServicePort = 1\n");
+    node.refusals("firebird", r#". "${0%/*}/services.sh"; application_answers"#, &variables);
+    assert_eq!(node.read("probed"), "localhost/3050:havre_checker\n", "the edit is not in effect");
+}
+
+#[test]
+fn the_checker_notes_the_place_of_moved_data_if_the_start_could_not() {
+    havre_harness::need::programs(&["setpriv", "flock"]);
+    let node = CheckedNode::new(&[("redis-server", "echo v=7.0.15")]);
+    let (conf, data) = (node.path("redis.conf"), node.path("data"));
+    let variables = [("REDIS_CONF", &*conf), ("STUBS", REDIS_STUB)];
+    node.write("redis.conf", &format!("dir {data}\n"));
+    node.refusals("redis", ACCEPT, &variables);
+    let obstacle = node.path("data/.havre-data-places.new");
+    fs::create_dir(&obstacle).expect("the folder is writable");
+    node.write("redis.conf", &format!("dir {data}/new\n"));
+    assert!(settings_at_start(&node, "redis", &variables).starts_with("data/new|"));
+    fs::create_dir_all(node.path("data/new/appendonlydir")).expect("the folder is writable");
+    node.write("redis.conf", &format!("dir {data}\n"));
+    assert!(settings_at_start(&node, "redis", &variables).starts_with("data/new|"));
+    fs::remove_dir(obstacle).expect("it is empty");
+    node.write("redis.conf", &format!("dir {data}/not-in-use\n"));
+    let checker = r#"SERVICES= sh "${0%/*}/check_services" >/dev/null"#;
+    node.refusals("redis", checker, &variables);
+    assert!(node.read("data/.havre-data-places").contains(&format!("data dir {data}/new\n")));
+}
+
+#[test]
+fn the_gate_checks_each_start_until_the_node_gives_the_application_up() {
+    havre_harness::need::programs(&["setpriv", "flock"]);
+    let systemctl = r#"case $* in
+        *"=Id "*) echo redis.service ;;
+        *ExecStart*) echo "{ argv[]=$SAFEUSERVAR/redis-server $REDIS_CONF ; }" ;;
+        *LoadState*) echo Id=redis ;;
+        is-active*) echo "$STATE" ;;
+        esac"#;
+    let node =
+        CheckedNode::new(&[("systemctl", systemctl), ("redis-server", ""), ("redis-cli", "")]);
+    let (conf, data, files) = (node.path("redis.conf"), node.path("data"), node.path(""));
+    let run = |script: &str, settings: &str| {
+        node.write("redis.conf", &format!("appendonly yes\nappendfsync always\n{settings}"));
+        let own = [("SERVICES", "redis"), ("SYSTEMD_RUNS", &files), ("REDIS_CONF", &conf)];
+        let state = if script.starts_with("stop") { "inactive" } else { "active" };
+        let script = format!(r#""${{0%/*}}"/{script} >"$SAFEUSERVAR/output" 2>&1 || echo error"#);
+        node.refusals("redis", &script, &[&own[..], &[("STATE", state)]].concat()).is_empty()
+    };
+    let is_armed = || Path::new(&node.path("redis.service.d/havre-gate-")).exists();
+    let old = format!("dir {data}");
+    assert!(run("postconfig", &old) && run("start_prim", &old) && is_armed());
+    node.write("data/appendonly.aof", "");
+    for place in ["dir /opt".to_owned(), format!("{old}/copy")] {
+        assert!(run("check_services", &place), "the edit is not in effect");
+        assert!(!run("approve_start", &place), "{place}");
+    }
+    for change in ["bind 127.0.0.1", "appendfsync no"] {
+        assert!(run("approve_start", &format!("{old}\n{change}")), "{change}");
+        assert!(node.read("redis.conf").contains(&format!("# Replaced by Havre: {change}")));
+    }
+    assert!(run("stop_prim PRIM PRIM start", &old) && is_armed());
+    assert!(run("stop_prim PRIM WAIT stop", &old) && !is_armed());
+
+    fs::remove_file(node.path("redis-cli")).expect("it exists");
+    assert!(!run("check_services", &old));
+    assert!(node.read("output").starts_with("cannot probe: "), "{}", node.read("output"));
+}
+
+const REDIS_STUB: &str = r#"server_commands() { echo "redis-server $REDIS_CONF"; }"#;
+
+#[test]
+fn redis_gets_its_data_and_its_password_back_before_it_starts() {
+    havre_harness::need::programs(&["setpriv", "flock"]);
+    let node = CheckedNode::new(&[("redis-server", "echo v=7.0.15")]);
+    let (conf, data) = (node.path("redis.conf"), node.path("data"));
+    let variables = [("REDIS_CONF", &*conf), ("STUBS", REDIS_STUB)];
+    node.write("data/appendonly.aof", "");
+    node.write("redis.conf", &format!("dir {data}\nbind *\nrequirepass \"a's b\"\n"));
+    node.refusals("redis", ACCEPT, &variables);
+    for (changed, password) in [
+        (format!("dir {data}/other\nappendfilename x\nbind 127.0.0.1 -::1\nport 1\n"), "\"a's b\""),
+        ("dir /absent\nbind *\nrequirepass new\n".to_owned(), "new"),
+    ] {
+        node.write("redis.conf", &changed);
+        let accepted = format!("data|dump.rdb|appendonly.aof|appendonlydir|6379|{password}||*|yes");
+        assert_eq!(settings_at_start(&node, "redis", &variables), accepted);
+    }
+    assert!(!node.read("redis.conf").contains("\ndir /absent"), "Redis would stop at that line");
+}
+
+#[test]
+fn redis_gets_its_append_only_file_back_before_it_starts() {
+    havre_harness::need::programs(&["setpriv", "flock"]);
+    let node = CheckedNode::new(&[]);
+    let (conf, reset) = (node.path("redis.conf"), format!("dir {}", node.path("data")));
+    let settings_after_start = |accept_loss| {
+        node.write("redis.conf", &reset);
+        let variables =
+            [("REDIS_CONF", &*conf), ("STUBS", REDIS_STUB), ("ACCEPT_LOSS", accept_loss)];
+        settings_at_start(&node, "redis", &variables);
+        node.read("redis.conf")
+    };
+    node.write("data/dump.rdb", &"keys".repeat(25));
+    assert_eq!(settings_after_start("no"), reset, "the server would start empty");
+    node.write("data/appendonly.aof", "");
+    assert_eq!(settings_after_start("yes"), reset);
+    let restored = format!("appendfsync always\nappendonly yes\n{reset}\n");
+    assert_eq!(settings_after_start("no"), restored);
+}
