@@ -33,6 +33,8 @@ reclaim_links() {
         origin=$(realpath -m -- "$linked")
         # shellcheck disable=SC2016 # for the inner shell
         as_owner_of "${linked%/*}/." sh -c 'copy=$0.havre-copy
+            # find fails in a directory that this user cannot enter.
+            cd /
             rm -rf -- "$copy" && cp -RHp -- "$0" "$copy" &&
                 find "$copy" "(" -type f -o -type d ")" -exec sync "${0%/*}" {} + ||
                 { rm -rf -- "$copy"; exit 1; }
