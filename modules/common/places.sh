@@ -47,8 +47,8 @@ with_moves() {
         $1 != "data" || !($2 in used) || used[$2] == value { print; next }
         { warning = "warning: the current data are in " used[$2] }
         used[":state"] != "stopped" || old[$2] == value && old["move:" $2] != used[":edition"] {
-            print warning ", so a start will restore " $2 ". To use " value " instead, stop the " \
-                "module on both nodes, and repeat this command" | "cat >&2"
+            print warning ", so this node uses " value " only after the other one has. If neither " \
+                "node accepts the move, stop the module on both, and repeat this command" | "cat >&2"
             print "data " $2 " " (used[":state"] == "stopped" || old[$2] != value ? used[$2] : value)
             next
         }
@@ -63,6 +63,13 @@ accepted_settings() {
     place_record | awk '!pass { used[$2] = $0; if ($2 == ":edition") edition = $3; next }
         pass == 1 { if ($2 ~ /^move:/ && $3 == edition) delete used[substr($2, 6)]; next }
         { print $1 == "data" && $2 in used ? used[$2] : $0 }' - pass=1 "$ACCEPTED" pass=2 "$ACCEPTED"
+}
+
+# Lets a move lapse if this node lacks the new copy. A stopped module does not replicate it.
+drop_empty_moves() {
+    sed -n 's/^note move://p' "$ACCEPTED" | while read -r moved _; do
+        holds_data "$moved" "$(accepted "$moved")" || say 'note :state running' | update_record
+    done
 }
 
 # Puts the lines of the input into the record.

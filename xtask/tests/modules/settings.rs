@@ -155,6 +155,9 @@ fn only_a_new_decision_leads_away_from_the_place_that_served_last() {
     pair.run(0, "data/z", "postconfig");
     assert_eq!(pair.start(1), "data/y", "this node has only missed a move");
     assert_eq!(pair.start(0), "data/y", "a move lapses once the old data have served again");
+    pair.run(0, "data/y", "stop_prim PRIM STOP stop");
+    pair.run(1, "data/absent", "postconfig");
+    assert_eq!(pair.start(1), "data/y", "the copy has not reached this node");
 }
 
 #[test]
