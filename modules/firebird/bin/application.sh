@@ -113,7 +113,7 @@ alias_places() {
         elif [ -e "$path" ] && ! [ -e "$now" ]; then
             say "error $alias names $now, which does not exist"
         elif is_older "$(progress_of "$now")" "$(progress_of "$path")"; then
-            say "error $alias names $now, which is older than $path"
+            say "error $alias names $now, which is older than $path: recent writes stay there"
         elif is_replicated "$now"; then
             say "data $alias $now"
         else
@@ -129,6 +129,10 @@ while_running() {
     places=$(alias_places)
     { say "$places" | grep -v '^error '; say 'note :state running'; } | update_record
     wrong=$(say "$places" | sed -n 's/^error //p' | head -n 1)
+    # Until the restart, the server would acknowledge writes on the wrong file.
+    if [ "${0##*/}" = check_services ] && say "$places" | grep -q '^error [^ ]* names '; then
+        ! with_systemd || asked --no-block stop "$(in_order | head -n 1)" 2>/dev/null
+    fi
     [ -z "$wrong" ] || fail "$wrong"
 }
 

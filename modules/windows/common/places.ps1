@@ -80,6 +80,7 @@ function Assert-Kept([string] $Place) {
 function Register-Place([object] $Service, [string[]] $Kinds, [switch] $HasServed) {
     $watched = @(Get-AcceptedSetting $Service | Where-Object Kind -In $Kinds)
     $present, $lost, $outside = @(if ($watched) { Get-VitalSetting $Service }), '', ''
+    $isOlder = $false
     $rows = foreach ($place in $watched) {
         $name = $place.Name
         $used = (Find-Setting $present $name).Value
@@ -88,7 +89,7 @@ function Register-Place([object] $Service, [string[]] $Kinds, [switch] $HasServe
         } elseif (-not $used -or $used -eq $place.Value) {
             $place
         } elseif ($HasServed -and (Test-Older $used $place.Value)) {
-            $lost = "$name names $used, which is older than $($place.Value)"
+            $isOlder, $lost = $true, "$name names $used, which is older than $($place.Value)"
         } elseif (-not (Test-Replicated $used)) {
             $outside = $used
             if ($HasServed) { Format-Setting outside $name $used }
@@ -99,6 +100,8 @@ function Register-Place([object] $Service, [string[]] $Kinds, [switch] $HasServe
         }
     }
     Add-PlaceHistory $Service @($rows)
+    # Until the restart, the server would acknowledge writes on the wrong data.
+    if ($HasServed -and ($outside -or $isOlder)) { $null = & "${env:SAFE}havre.exe" application stop }
     if ($outside) { Assert-Kept $outside }
     if ($lost) { throw $lost }
 }
