@@ -99,9 +99,8 @@ fn redis_keeps_its_writes_whatever_was_changed_before_a_restart_by_systemd() {
         soon "info persistence" aof_rewrite_in_progress:0
 
         checkers off
-        ask config set appendonly no; ask config rewrite; ask append kept b
-        # A snapshot states its time in whole seconds.
-        sleep 1; systemctl restart redis-server
+        ask config set appendonly no; ask append kept b
+        systemctl restart redis-server
 
         cd /var/lib/redis && install -d -o redis copy && cp -a appendonlydir copy
         ask append kept c
@@ -112,4 +111,19 @@ fn redis_keeps_its_writes_whatever_was_changed_before_a_restart_by_systemd() {
         echo "the copy was $start, and $(ask get kept) were kept"'"#;
     lab_try_with(&shipped("redis"), &["--faults", "none", "--shell", script])
         .ends(0, "the copy was refused, and abc were kept");
+}
+
+#[test]
+#[ignore = "soak: waits for a checker to restart PostgreSQL"]
+fn a_write_ahead_log_that_was_moved_out_comes_back() {
+    need::servers();
+    need::postgresql();
+    let script = r#"node1 sh -c '
+        ask() { runuser -u postgres -- psql -Atc "$1" 2>/dev/null; }
+        cd /var/lib/postgresql/*/main && mv pg_wal /opt && ln -s /opt/pg_wal . || exit
+        ask "create table late as select 7"
+        for try in $(seq 300); do ! [ -L pg_wal ] && row=$(ask "table late") && break; sleep 0.2; done
+        echo "the late row is $row"'"#;
+    lab_try_with(&shipped("postgresql"), &["--faults", "none", "--shell", script])
+        .ends(0, "the late row is 7");
 }

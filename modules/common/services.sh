@@ -228,7 +228,7 @@ disarm_gate() {
     :
 }
 
-# A module for a specific application overrides the next four functions in its application.sh.
+# A module for a specific application overrides the next five functions in its application.sh.
 
 # Runs before the services start, when this node has the virtual IP and the data. May call `fail`.
 before_start() {
@@ -240,7 +240,12 @@ while_running() {
     :
 }
 
-# Runs when the services have stopped in good order, before this node gives up the data.
+# Runs when the services have stopped in good order.
+after_stop() {
+    :
+}
+
+# Runs after that, if this node gives up the data.
 before_handover() {
     :
 }

@@ -105,7 +105,7 @@ while_running() {
     send_record
     [ "${ACCEPT_LOSS:-no}" != yes ] && look_at_server && has_append_only_file || return 0
     if [ "$(unit_property MainPID "$(in_order | head -n 1)")" = 0 ] && [ -z "$(ask ping)" ]; then
-        setting appendonly no | grep -qix yes || continue_from_snapshot
+        continue_from_snapshot
         return 0
     fi
     if ask 'config get appendonly' 'config get appendfsync' | grep -qxE 'no|everysec'; then
@@ -117,6 +117,10 @@ while_running() {
     return 0
 }
 
+after_stop() {
+    while_running
+}
+
 is_not_rewriting() {
     ! ask 'info persistence' | grep -qE '^aof_rewrite_(in_progress|scheduled):1'
 }
@@ -126,14 +130,38 @@ ask() {
     printf '%s\n' "auth $(setting requirepass none)" "$@" | ANSWER_LIMIT_S=2 client 2>/dev/null
 }
 
-# Replaces the append-only file with the snapshot, if this node's server has begun that snapshot
-# after its last write to the file. The snapshot's header has that time in the field ctime. An
-# append-only file may begin with a snapshot, and version 7 converts such a single file.
+# Succeeds if the server's log ends with a shutdown that saved a snapshot, and had no append-only
+# file to sync.
+has_stopped_on_a_snapshot() {
+    if [ -n "$(setting logfile)" ]; then
+        (cd "$DATA" && in_time tail -n 30 -- "$(setting logfile)")
+    else
+        in_time journalctl --quiet --output=cat --lines=30 --unit="$(in_order | head -n 1)"
+    fi 2>/dev/null | awk '/User requested shutdown/ { step = 1 }
+        /fsync[(][)] on the AOF|is starting|Server initialized|Ready to accept/ { step = 0 }
+        step == 1 && /Saving the final RDB/ || step == 2 && /ready to exit/ { step++ }
+        END { exit step != 3 }'
+}
+
+# Prints the time up to which the snapshot $1 has every write. Fails unless appendonly was off. The
+# field ctime in the snapshot's header says when it was begun.
+snapshot_time() {
+    if has_stopped_on_a_snapshot; then
+        stat -c %.9Y -- "$1"
+    elif ! setting appendonly no | grep -qix yes; then
+        at=$(head -c 128 "$1" | LC_ALL=C grep -abom 1 ctime) &&
+            od -An -tu4 --endian=little -j $((${at%%:*} + 6)) -N 4 "$1" | tr -d ' '
+    fi | grep .
+}
+
+# Replaces the append-only file with the snapshot, if this node's server has left that file behind.
+# An append-only file may begin with a snapshot, and version 7 converts such a single file.
 continue_from_snapshot() {
     set -- "$DATA/$(setting dbfilename dump.rdb)" "$DATA/$(setting appendfilename appendonly.aof)" \
         "$DATA/$(setting appenddirname appendonlydir)"
-    [ -f "$1" ] && at=$(head -c 128 "$1" | LC_ALL=C grep -abom 1 ctime) || return 0
-    begun=$(od -An -tu4 --endian=little -j $((${at%%:*} + 6)) -N 4 "$1" | tr -d ' ')
+    # After a failover, this node's log does not describe the snapshot.
+    ! [ -e "$STARTED" ] || [ -n "$(find "$1" -newer "$STARTED" 2>/dev/null)" ] || return 0
+    [ -f "$1" ] && begun=$(snapshot_time "$1") || return 0
     [ -z "$(find "$2" "$3" -type f -newermt "@$begun" 2>/dev/null)" ] || return 0
     say "warning: appendonly was switched off, so the server continues from $1"
     # shellcheck disable=SC2016 # for the inner shell
