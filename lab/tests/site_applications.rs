@@ -122,7 +122,7 @@ fn a_write_ahead_log_that_was_moved_out_comes_back() {
         ask() { runuser -u postgres -- psql -Atc "$1" 2>/dev/null; }
         cd /var/lib/postgresql/*/main && mv pg_wal /opt && ln -s /opt/pg_wal . || exit
         ask "create table late as select 7"
-        for try in $(seq 300); do ! [ -L pg_wal ] && row=$(ask "table late") && break; sleep 0.2; done
+        for i in $(seq 300); do ! [ -L pg_wal ] && row=$(ask "table late") && break; sleep 0.2; done
         echo "the late row is $row"'"#;
     lab_try_with(&shipped("postgresql"), &["--faults", "none", "--shell", script])
         .ends(0, "the late row is 7");
