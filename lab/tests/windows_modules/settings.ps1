@@ -80,16 +80,20 @@ Set-Content $data/my.ini ($usual + 'sync_binlog=0', 'bind-address=::1')
 Expect passes mariadb/postconfig ''
 Expect passes mariadb/start_prim 'start MySQL80'
 
-# The server is restarted on unreplicated data: first on new ones, then on a copy.
+# The server is restarted on new data, on an old copy, and on a current copy that is not replicated.
 $ini = "$data/my.ini"
-$null = New-Item -Force $data/copy/shop/db.opt, outside/mysql/db.opt
-foreach ($outcome in 'warning: datadir had changed*', '*continues on its copy*datadir had changed*') {
-    Restart-Server "datadir=$PWD/outside"
-    Expect fails mariadb/check_answer '*outside, which is not replicated'
+$null = New-Item -Force $data/fresh/mysql/db.opt, outside/mysql/db.opt
+(New-Item -Force outside/shop/sales.ibd).LastWriteTime = '2020-01-01'
+$null = New-Item -Force $data/copy/shop/sales.ibd
+foreach ($round in @("$data/fresh", 'older than*', 'warning: datadir had changed*'),
+    @("$PWD/outside", 'older than*', 'warning: datadir had changed*'),
+    @("$PWD/outside", 'not replicated', '*continues on its copy*datadir had changed*')) {
+    if ($round[1] -eq 'not replicated') { Set-Content outside/shop/sales.ibd 'a late write' }
+    Restart-Server "datadir=$($round[0])"
+    Expect fails mariadb/check_answer "*, which is $($round[1])"
     Expect passes mariadb/stop_prim '*stop MySQL80' PRIM PRIM start
     $global:Processes = @()
-    Expect passes mariadb/start_prim $outcome
-    $null = New-Item -Force outside/shop/sales.ibd -Value 'a late write'
+    Expect passes mariadb/start_prim $round[2]
 }
 Expect-Line $ini "*datadir = `"$data/imported-*-outside`"*"
 Expect-Line $data/imported-*/shop/sales.ibd 'a late write'
@@ -126,6 +130,10 @@ foreach ($script in 'check_answer', 'stop_prim') {
 Set-Content $bin/databases.conf "shop = $((New-Item own.fdb -Value 'a late write').FullName)"
 Expect passes firebird/stop_prim '*continues on its copy*' PRIM WAIT stop
 Expect-Line $data/imported-*-own.fdb 'a late write'
+# A deleted history does not lead back to the first place.
+Remove-Item -Force $data/.havre-data-places-fb4.csv
+Expect passes firebird/start_prim '*shop had changed*'
+Expect-Line $bin/databases.conf "shop = $data/imported-*-own.fdb"
 # Neither a clock nor a `module config` with the old settings leads back to an abandoned copy.
 Set-Content $bin/databases.conf "shop = $data/shop.fdb"
 Expect passes firebird/postconfig ''
@@ -135,17 +143,61 @@ Set-Content $data/imported-*-own.fdb ('1' * 52)
 Set-Content $bin/databases.conf "shop = $data/shop.fdb"
 Expect fails firebird/check_answer '*shop.fdb, which is older than*'
 Set-Content $bin/databases.conf ''
-Expect fails firebird/check_answer 'the alias shop has been removed'
+Expect fails firebird/check_answer 'shop has been removed from the settings'
+Expect passes firebird/start_prim '*shop had changed*'
+
+# An alias that was added on one node reaches the other, until it is removed from a running server.
+$usual = Get-Content $bin/databases.conf
+foreach ($lines in ($usual + "crm = $((New-Item $data/crm.fdb).FullName)"), $usual) {
+    Set-Content $bin/databases.conf $lines
+    Expect passes firebird/check_answer ''
+    Set-Content $bin/databases.conf $usual
+    Expect passes firebird/start_prim '*start fb4'
+    if (Compare-Object $lines (Get-Content $bin/databases.conf)) { throw "not: $lines" }
+}
+
+# A move that could not be replicated lapses when the other node has served.
+$obstacle = New-Item -ItemType Directory $data/.havre-data-places-fb4.csv.havre
+Set-Content $bin/databases.conf "shop = $((New-Item $data/unsent.fdb -Value ('2' * 52)).FullName)"
+Expect passes firebird/check_answer 'warning: cannot write*'
+$obstacle.Delete()
+$env:SAFEUSERVAR, $env:COMPUTERNAME = (New-Item -ItemType Directory node2), 'NODE2'
+Expect passes firebird/postconfig ''
+Expect passes firebird/start_prim '*shop had changed*'
+$env:SAFEUSERVAR, $env:COMPUTERNAME = $PWD, 'NODE1'
+Expect passes firebird/start_prim 'start fb4'
 
 # PostgreSQL
 $env:SERVICES, $env:DIRECTORIES = 'pg17', "$PWD/pg `$1"
-$null = New-Item -Force "$env:DIRECTORIES/postgresql.conf"
+function Add-Cluster([string] $Folder, [char] $System, [char] $Checkpoint, [int] $Table) {
+    $null = New-Item -Force $Folder/postgresql.conf, $Folder/base/5/$Table
+    $null = New-Item -Force $Folder/global/pg_control -Value ("$System" * 32 + "$Checkpoint" * 8)
+}
+Add-Cluster $env:DIRECTORIES a '5' 16384
 $command = "$PWD/pg_ctl.exe runservice -D `"$env:DIRECTORIES`" -t 300"
 Add-Service pg17 $command
 Expect passes postgresql/postconfig ''
 Add-Service pg17 "$PWD/pg_ctl.exe runservice -D C:\empty -t 300"
 Expect passes postgresql/start_prim '*-D had changed to "C:\empty"*start pg17'
 if ($Registry.pg17.ImagePath -ne $command) { throw $Registry.pg17.ImagePath }
+Add-Service pg17 "$command -o `"-F`""
+Set-Content $env:DIRECTORIES/postgresql.auto.conf 'synchronous_commit = off'
+Expect passes postgresql/start_prim '*fsync had changed*synchronous_commit had changed*'
+if ($Registry.pg17.ImagePath -ne "$command -o `"-F -c fsync=on -c synchronous_commit=on`"") {
+    throw $Registry.pg17.ImagePath
+}
+# Only the last of these is a current copy.
+foreach ($copy in @('a', '4', 16384), @('b', '6', 1259), @('a', '5', 16384)) {
+    $folder = "$PWD/pg$(-join $copy)"
+    Add-Cluster $folder @copy
+    Add-Content $env:DIRECTORIES/postgresql.conf "data_directory = '$folder'"
+    $global:Processes = @(@{ Path = "$PWD/pg_ctl.exe"; StartTime = Get-Date })
+    Expect fails postgresql/check_answer "*$folder, which is*"
+    $global:Processes = @()
+    $imported = if ($copy[1] -eq '5') { '*continues on its copy*' }
+    Expect passes postgresql/start_prim "${imported}warning: data_directory had changed*"
+}
+Expect-Line $env:DIRECTORIES/postgresql.conf "*data_directory = '$env:DIRECTORIES/imported-*'"
 
 # SQL Server
 $env:SERVICES, $env:DIRECTORIES, $Sql.Fault = 'MSSQLSERVER', "$PWD/sql", 0
@@ -158,3 +210,4 @@ Expect passes sqlserver/postconfig ''
 $Registry.Parameters.SQLArg0, $Registry.Tcp.Enabled, $Registry.IPAll.TcpPort = '-dC:\m.mdf', 0, ''
 Expect passes sqlserver/start_prim '*-d had changed*TcpPort had*TCP/IP had*start MSSQLSERVER'
 Expect passes sqlserver/start_prim 'start MSSQLSERVER'
+Expect passes sqlserver/start_prim '*already runs*kill MSSQLSERVER start MSSQLSERVER'

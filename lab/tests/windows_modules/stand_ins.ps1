@@ -8,6 +8,10 @@ $global:Loss = '*would lose confirmed writes*'
 # Runs MODULE/SCRIPT, and compares the outcome and the whole output with what is expected.
 function Expect([string] $Outcome, [string] $Script, [string] $Pattern) {
     $global:LASTEXITCODE = 0
+    # Havre has stopped the services before a start.
+    if ($Script -match 'start_(prim|both)' -and $Pattern -notlike '*already runs*') {
+        foreach ($service in $Installed.Values) { $service.Status = 'Stopped' }
+    }
     $printed = try { & "$Modules/$($Script.Replace('/', '/bin/')).ps1" @args }
     catch { "$_"; $global:LASTEXITCODE = 1 }
     $was = if ($LASTEXITCODE) { 'fails' } else { 'passes' }

@@ -130,10 +130,10 @@ function Test-Older([string] $Place, [string] $Original) {
     $first -lt $second
 }
 
+function Test-Alias { $true }
+
 # An update can reset SecurityDatabase, but only an administrator points an alias at another file.
-function Test-Copy([string] $Name, [string] $Original, [string] $Place) {
-    $Name -ne 'SecurityDatabase'
-}
+function Test-Importable([string] $Name) { $Name -ne 'SecurityDatabase' }
 
 function Test-Data([object] $Service, [string] $Name, [string] $Place) {
     $Place -and (Test-Path -LiteralPath $Place)

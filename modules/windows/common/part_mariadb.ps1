@@ -162,13 +162,23 @@ function Test-Data([object] $Service, [string] $Name, [string] $Place) {
     Test-Path -LiteralPath $(if ($Name -eq 'datadir') { "$Place/mysql" } else { $Place })
 }
 
-# A copy has every database of the original.
-function Test-Copy([string] $Name, [string] $Original, [string] $Place) {
-    $Name -eq 'datadir' -and -not (Get-ChildItem -LiteralPath $Original -Directory | Where-Object {
-        $_.Name -notlike 'imported-*' -and ($_.GetFiles('*.ibd') -or $_.GetFiles('db.opt')) -and
-            -not (Test-Path -LiteralPath "$Place/$($_.Name)")
-    })
+# A current copy has every table of the original, and none that was written earlier. A copied file
+# keeps its time, so the nodes' clocks need not agree.
+function Test-Older([string] $Place, [string] $Original) {
+    if (-not (Test-Path -LiteralPath "$Original/mysql")) { return $false }
+    foreach ($folder in Get-ChildItem -LiteralPath $Original -Directory) {
+        if ($folder.Name.StartsWith('#') -or $folder.GetDirectories('mysql')) { continue }
+        $tables = $folder.GetFiles() | Where-Object Name -Match '^[^#].*\.(ibd|frm|M[AY]D)$'
+        foreach ($file in $tables) {
+            $copy = [IO.File]::GetLastWriteTimeUtc("$Place/$($folder.Name)/$($file.Name)")
+            # Some file systems round times to 2 s.
+            if ($copy.AddSeconds(2) -lt $file.LastWriteTimeUtc) { return $true }
+        }
+    }
+    $false
 }
+
+function Test-Importable([string] $Name) { $Name -eq 'datadir' }
 
 function Assert-Start([object] $Service) {
     $server = Get-Server $Service

@@ -1,6 +1,7 @@
 # PostgreSQL, as a service that was made by `pg_ctl register`. See services.ps1.
 # Source: PostgreSQL, pgwin32_CommandLine and pgwin32_ServiceMain in src/bin/pg_ctl/pg_ctl.c.
 $Title, $Pattern = 'PostgreSQL', '^pg_ctl\.exe$'
+$Durable = 'fsync', 'synchronous_commit', 'full_page_writes'
 
 # Returns the argument that follows an option in the service's command.
 function Get-Option([object] $Service, [string] $Option) {
@@ -33,6 +34,18 @@ function Get-DataDirectory([object] $Service) {
     if ($named) { $named[-1] -replace '^\w+=' } else { $folder }
 }
 
+# Returns all settings as NAME=VALUE. The last value of a setting wins.
+function Get-Setting([object] $Service) {
+    Read-Setting "$(Get-Option $Service '-D')/postgresql.conf"
+    Read-Setting "$(Get-DataDirectory $Service)/postgresql.auto.conf"
+    $options = -split "$(Get-Option $Service '-o')"
+    $options -creplace '^-F$', 'fsync=off' -creplace '^-[-c]' -replace '-(?=.*=)', '_'
+}
+
+function Test-Off([string[]] $Settings, [string] $Name) {
+    "$($Settings -like "$Name=*" | Select-Object -Last 1)" -match '=(off?|f\w*|no?|0)$'
+}
+
 function Assert-Node([object] $Service) {
     $data = Get-Option $Service '-D'
     if (-not $data) {
@@ -49,17 +62,9 @@ function Assert-Node([object] $Service) {
     $banner = "$((Invoke-Program $Service.Program '--version').Lines)"
     Write-Same 'PostgreSQL version' ($banner -replace '^\D*(9\.\d+|\d+).*', '$1')
 
-    # The last value of a setting wins, and the command's options come after the files.
-    $options = "$(Get-Option $Service '-o')"
-    $settings = @(
-        Read-Setting "$data/postgresql.conf"
-        Read-Setting "$(Get-DataDirectory $Service)/postgresql.auto.conf"
-        -split $options -creplace '^-F$', 'fsync=off' -creplace '^-[-c]' -replace '-(?=.*=)', '_'
-    )
-    foreach ($name in 'fsync', 'synchronous_commit', 'full_page_writes') {
-        if (($settings -like "$name=*" | Select-Object -Last 1) -match '=(off?|f\w*|no?|0)$') {
-            Deny-Loss "$name is off" "set $name = on in postgresql.conf"
-        }
+    $settings = @(Get-Setting $Service)
+    foreach ($name in $Durable | Where-Object { Test-Off $settings $_ }) {
+        Deny-Loss "$name is off" "set $name = on in postgresql.conf"
     }
     Assert-Replicated 'the data directory' $data
     $settings -like 'data_directory=*' | Select-Object -Last 1 |
@@ -69,24 +74,48 @@ function Assert-Node([object] $Service) {
     Assert-LinkReplicated "$data/pg_tblspc"
 }
 
-# The other settings are in the data directory, which is replicated.
 function Get-VitalSetting([object] $Service) {
-    Format-Setting data '-D' (Get-Option $Service '-D')
+    $folder = Get-Option $Service '-D'
+    Format-Setting data '-D' $folder
+    $data = if (Test-Data $Service '-D' $folder) { Get-DataDirectory $Service }
+    Format-Setting data data_directory "$data".Replace('\', '/') replicated
+    if ($env:ACCEPT_LOSS -eq 'yes') { return }
+    $settings = @(Get-Setting $Service)
+    $Durable | ForEach-Object { Format-Setting flush $_ ([int] -not (Test-Off $settings $_)) }
 }
 
 function Edit-VitalSetting([object] $Service, [string] $Name, [string] $Value) {
-    Edit-Command $Service ' -D ("[^"]*"|\S+)' " -D `"$Value`""
+    if ($Name -eq '-D') { return Edit-Command $Service ' -D ("[^"]*"|\S+)' " -D `"$Value`"" }
+    if ($Name -eq 'data_directory') {
+        return Add-Line "$(Get-Option $Service '-D')/postgresql.conf" "$Name = '$Value'"
+    }
+    # The command's options override every file.
+    $options = "$(Get-Option $Service '-o') -c $Name=on".Trim()
+    Edit-Command $Service ' -o ("[^"]*"|\S+)' ''
+    Edit-Command $Service '$' " -o `"$options`""
 }
 
-# pg_control begins with the system identifier (PostgreSQL, src/include/catalog/pg_control.h).
-function Test-Copy([string] $Name, [string] $Original, [string] $Place) {
-    $first, $second = $Original, $Place |
-        ForEach-Object { "$([IO.File]::ReadAllBytes("$_/global/pg_control")[0..7])" }
-    $first -eq $second
+# pg_control has the system identifier at offset 0, and the last checkpoint's position at 32
+# (PostgreSQL, src/include/catalog/pg_control.h). Another system replaces the original, as after an
+# upgrade, unless it has no table yet. Users' tables are files with a number from 16384 on.
+function Test-Older([string] $Place, [string] $Original) {
+    try {
+        $new, $old = $Place, $Original | ForEach-Object {
+            $control = [IO.File]::ReadAllBytes("$_/global/pg_control")
+            @{ System = "$($control[0..7])"; Checkpoint = [BitConverter]::ToUInt64($control, 32) }
+        }
+        if ($new.System -eq $old.System) { return $new.Checkpoint -lt $old.Checkpoint }
+        -not (Get-ChildItem -LiteralPath "$Place/base" -Recurse -File |
+            Where-Object { ($_.Name -as [long]) -ge 16384 } | Select-Object -First 1)
+    } catch {
+        $false
+    }
 }
+
+function Test-Importable([string] $Name) { $true }
 
 function Test-Data([object] $Service, [string] $Name, [string] $Place) {
-    Test-Path -LiteralPath "$Place/postgresql.conf"
+    Test-Path -LiteralPath "$Place/$(if ($Name -eq '-D') { 'postgresql.conf' } else { 'global' })"
 }
 
 function Assert-Answer([object] $Service) {

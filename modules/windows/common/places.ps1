@@ -1,7 +1,8 @@
 # Remembers where the application has used its data, so that no node opens an abandoned copy
 # (docs/adr/0034-vital-settings.md). The *history* is a replicated table of settings that only grows.
 # The kind outside means that the server has switched to unreplicated data. The history also holds
-# the accepted values of a replicated settings file, because only the primary can read those.
+# the accepted values of a replicated settings file, because only the primary can read those. The
+# kind added is an alias that `module config` has not seen, and :node names the last primary.
 
 function Get-HistoryFile([object] $Service) {
     "$("$env:DIRECTORIES".Split('|')[0])/.havre-data-places-$($Service.Name).csv"
@@ -17,10 +18,14 @@ function Test-Beginning([object[]] $Part, [object[]] $Whole) {
 }
 
 # Returns the history, with the rows that this node could not replicate yet. Those lapse if the other
-# node has added a row meanwhile.
+# node has started meanwhile.
 function Get-PlaceHistory([object] $Service) {
     $shared, $file = @(Read-Table (Get-HistoryFile $Service)), (Get-OwnHistoryFile $Service)
-    $own = @(if (Test-Path -LiteralPath "$file.unsent") { Read-Table $file })
+    # This node's copy also replaces a deleted history, unless `module config` is newer.
+    $noted, $accepted = $file, (Get-AcceptedFile $Service) |
+        ForEach-Object { [IO.File]::GetLastWriteTimeUtc($_) }
+    $isLost = -not $shared -and $noted -gt $accepted
+    $own = @(if ($isLost -or (Test-Path -LiteralPath "$file.unsent")) { Read-Table $file })
     if (Test-Beginning $shared $own) { $own } else { $shared }
 }
 
@@ -56,7 +61,7 @@ function Add-PlaceHistory([object] $Service, [object[]] $Settings) {
             "warning: cannot write ${own}: $_"
         }
     } elseif (-not (Test-Path -LiteralPath "$own.unsent")) {
-        return
+        if (-not $history -or (Read-Table (Get-HistoryFile $Service))) { return }
     }
     # A failure does not stop the application, because a failover would lead to the old place. The
     # checker tries again.
@@ -84,12 +89,13 @@ function Register-Place([object] $Service, [string[]] $Kinds, [switch] $HasServe
     $rows = foreach ($place in $watched) {
         $name = $place.Name
         $used = (Find-Setting $present $name).Value
-        if (-not $used -and $place.Kind -eq 'alias' -and (Test-Harm $Service $place)) {
-            $lost = "the alias $name has been removed"
+        if (-not $used -and (Test-Harm $Service $place)) {
+            $lost = "$name has been removed from the settings"
         } elseif (-not $used -or $used -eq $place.Value) {
             $place
         } elseif ($HasServed -and (Test-Older $used $place.Value)) {
-            $isOlder, $lost = $true, "$name names $used, which is older than $($place.Value)"
+            $isOlder = $true
+            $lost = "$name names $used, which is older than $($place.Value): new writes stay there"
         } elseif (-not (Test-Replicated $used)) {
             $outside = $used
             if ($HasServed) { Format-Setting outside $name $used }
@@ -106,11 +112,35 @@ function Register-Place([object] $Service, [string[]] $Kinds, [switch] $HasServe
     if ($lost) { throw $lost }
 }
 
+# Notes the aliases of replicated databases that were added or removed since `module config`.
+function Register-AddedAlias([object] $Service) {
+    $accepted = @(Read-Table (Get-AcceptedFile $Service))
+    if (-not $accepted) { return }
+    $present = @(Get-VitalSetting $Service | Where-Object {
+        $_.Kind -eq 'alias' -and $_.Name -notin $accepted.Name -and (Test-Replicated $_.Value)
+    } | ForEach-Object { Format-Setting added "+$($_.Name)" $_.Value })
+    $removed = @(Get-PlaceHistory $Service |
+        Where-Object { $_.Kind -eq 'added' -and $_.Name -notin $present.Name } |
+        ForEach-Object { Format-Setting added $_.Name '' })
+    Add-PlaceHistory $Service ($present + $removed)
+}
+
+function Get-AddedAlias([object] $Service) {
+    $accepted = @(Read-Table (Get-AcceptedFile $Service))
+    foreach ($rows in Get-PlaceHistory $Service | Where-Object Kind -EQ added | Group-Object Name) {
+        $name, $path = $rows.Name.Substring(1), $rows.Group[-1].Value
+        if ($path -and $name -notin $accepted.Name) { Format-Setting alias $name $path }
+    }
+}
+
+# A part replaces this function if its application has aliases.
+function Test-Alias { $false }
+
 # A part replaces this function if it can tell that the data at $Place lag behind the $Original.
 function Test-Older([string] $Place, [string] $Original) { $false }
 
-# A part replaces this function if its data can be imported.
-function Test-Copy([string] $Name, [string] $Original, [string] $Place) { $false }
+# A part replaces this function if the data that the setting $Name points at can be imported.
+function Test-Importable([string] $Name) { $false }
 
 # Copies each unreplicated copy that this node's server has used last into the replicated directory.
 # The former data stay.
@@ -118,24 +148,30 @@ function Import-OutsideData([object] $Service) {
     $history = @(Get-PlaceHistory $Service)
     $isOwn = Test-Beginning $history @(Read-Table (Get-OwnHistoryFile $Service))
     if ($Service.IsRunning -or -not $isOwn) { return }
+    # Two settings may name one place.
+    $copies = @{}
     foreach ($former in Get-AcceptedSetting $Service) {
         $name, $last = $former.Name, (Find-Setting $history $former.Name)
         if ($last.Kind -ne 'outside' -or -not (Test-Replicated $former.Value)) { continue }
         $source, $folder = $last.Value, ($former.Value -replace '[\\/][^\\/]+[\\/]*$')
         if (-not (Test-Replicated $folder)) { $folder = $former.Value.TrimEnd('\', '/') }
         $target = "$folder/imported-$("$(New-Guid)".Substring(0, 8))-$(Split-Path -Leaf $source)"
+        $key = ConvertTo-PlainPath $source
         try {
+            if (-not (Test-Importable $name)) { continue }
             # An update may have pointed the server at new, empty data.
             if (-not (Test-Data $Service $name $source)) { continue }
-            if (-not (Test-Copy $name $former.Value $source)) { continue }
-            Copy-Data $source $target (Get-Acl -LiteralPath $former.Value)
+            if (-not $copies[$key]) {
+                Copy-Data $source $target (Get-Acl -LiteralPath $former.Value)
+                $copies[$key] = $target.Replace('\', '/')
+            }
         } catch {
             Remove-Item -LiteralPath $target -Recurse -Force -ErrorAction SilentlyContinue
             "warning: cannot copy $source to ${target}: $_. The last writes stay there"
             continue
         }
-        Add-PlaceHistory $Service (Format-Setting $former.Kind $name $target)
-        "warning: $source is not replicated, so $name continues on its copy $target"
+        Add-PlaceHistory $Service (Format-Setting $former.Kind $name $copies[$key])
+        "warning: $source is not replicated, so $name continues on its copy $($copies[$key])"
     }
 }
 

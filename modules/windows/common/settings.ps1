@@ -6,7 +6,7 @@
 #   Edit-VitalSetting N V   gives the setting N the value V
 #   Test-Data N V           returns whether the data are still at the accepted place V
 #   Test-ShutOut            returns whether clients cannot connect through the virtual IP
-# It may also define Test-Copy N A B, which returns whether the data at B descend from those at A.
+# It may also replace Test-Older and Test-Importable (places.ps1).
 . "$PSScriptRoot\places.ps1"
 
 # $Source says whether the setting comes from a replicated file.
@@ -98,7 +98,7 @@ function Test-Harm([object] $Service, [object] $Wanted) {
 function Restore-Setting([object] $Service) {
     $remedy = "havre module config -m $env:SAFEMODULE"
     Import-OutsideData $Service
-    foreach ($wanted in Get-AcceptedSetting $Service) {
+    foreach ($wanted in @(Get-AcceptedSetting $Service) + @(Get-AddedAlias $Service)) {
         if (-not (Test-Harm $Service $wanted)) { continue }
         $name, $value = $wanted.Name, $wanted.Value
         $present = (Find-Setting (Get-VitalSetting $Service) $name).Value
@@ -117,6 +117,7 @@ function Restore-Setting([object] $Service) {
     Assert-Start $Service
     Register-Place $Service data, alias
     Save-ReplicatedSetting $Service @(Get-VitalSetting $Service)
+    Add-PlaceHistory $Service (Format-Setting note :node $env:COMPUTERNAME)
 }
 
 # A part may replace this function, to throw if the service must not start.
@@ -128,6 +129,7 @@ function Register-Use([object] $Service) {
     Register-Place $Service alias -HasServed
     $accepted = Get-AcceptedFile $Service
     if (-not ([IO.File]::Exists($accepted) -and [IO.File]::Exists($Started))) { return }
+    if (Test-Alias) { Register-AddedAlias $Service }
     $known = $Started, "$accepted.seen" | ForEach-Object { [IO.File]::GetLastWriteTime($_) } |
         Sort-Object | Select-Object -Last 1
     $program = ConvertTo-PlainPath $Service.Program

@@ -4,6 +4,12 @@
 
 try {
     [IO.File]::Delete($Started)
+    # A service that somebody has started on the secondary has old data or settings in its memory.
+    foreach ($name in (Get-ModuleService | Where-Object IsRunning).Name) {
+        "warning: $name already runs, so it is killed first"
+        & "${env:SAFE}havre.exe" application kill "--services=$name"
+        if ($LASTEXITCODE -ne 0) { exit 1 }
+    }
     foreach ($name in Split-List $env:SERVICES) {
         Invoke-Part Restore-Setting (Get-InstalledService $name)
         & "${env:SAFE}havre.exe" application start "--services=$name"
