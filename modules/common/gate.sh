@@ -3,8 +3,8 @@
 # it. A checker would notice wrong settings only after the server had acknowledged writes.
 # settings.sh sources this file.
 #
-# The gate is a drop-in under /run, so a reboot removes it. It acts only while it is armed, which is
-# while this node has the application.
+# The gate is a drop-in under /run, so a reboot removes it. While this node does not have the
+# application, the gate is *idle*, and refuses only a start on the secondary's read-only copy.
 
 # Any other failure lets the start go on, so that a broken gate cannot keep the application down.
 GATE_REFUSAL=9
@@ -17,10 +17,13 @@ gate_folders() {
         while read -r unit; do say "${SYSTEMD_RUNS:-/run/systemd/system}/$unit.d"; done
 }
 
+# $1 is serving or idle.
 arm_gate() {
     gate_folders | while read -r folder; do
         (
             install_gate "$folder" || exit
+            export GATE_IDLE="$folder/$GATE_FILE.idle"
+            if [ "$1" = idle ]; then touch -- "$GATE_IDLE"; else rm -f -- "$GATE_IDLE"; fi
             # The module's variables may contain passwords.
             umask 077
             export GATE_SCRIPT="${SAFEUSERBIN:-${0%/*}}/approve_start"
@@ -31,8 +34,10 @@ arm_gate() {
 }
 
 # It does not ask systemd, which may hang.
-disarm_gate() {
-    rm -f -- "${SYSTEMD_RUNS:-/run/systemd/system}"/*.service.d/"$GATE_FILE"
+idle_gate() {
+    for armed in "${SYSTEMD_RUNS:-/run/systemd/system}"/*.service.d/"$GATE_FILE"; do
+        ! [ -e "$armed" ] || touch -- "$armed.idle" || rm -f -- "$armed"
+    done
 }
 
 # The prefix + runs the command as root, outside the unit's sandbox (systemd.service(5)).
@@ -40,7 +45,7 @@ install_gate() {
     set -- "$1/$GATE_FILE.conf" "%t/systemd/system/%n.d/$GATE_FILE"
     ! [ -e "$1" ] || return 0
     mkdir -p -- "${1%/*}" && cat >"$1" <<END && chmod 644 "$1" && asked daemon-reload && return
-# Havre checks the settings before each start, while this node has the application.
+# Havre checks the settings before each start.
 [Service]
 ExecStartPre=+/bin/sh -c 'test ! -e "\$\$0" || /bin/sh "\$\$0"; test \$\$? != $GATE_REFUSAL' $2
 END

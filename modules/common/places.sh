@@ -5,8 +5,10 @@
 # The *record* is a replicated file with these lines:
 #   note :edition N            counts the changes of the record
 #   note :state STATE          running, or stopped
+#   note :node NAME            the node that has served last
 #   data NAME PLACE            the setting NAME was last in effect with this value
 #   note outside:NAME PLACE    the running server has switched to this unreplicated file
+#   note added:NAME PLACE      a place that `module config` has not seen; empty after its removal
 
 # This node's copy of the record, as it has last changed it.
 OWN_RECORD=$ACCEPTED.places
@@ -26,7 +28,7 @@ next_edition() {
 }
 
 # Prints the record, with a change that this node could not replicate yet. That change lapses if the
-# other node has made one meanwhile.
+# other node has started meanwhile.
 place_record() {
     if [ -e "$OWN_RECORD.unsent" ] && grep -qsx "note :edition $(next_edition)" "$OWN_RECORD"; then
         cat "$OWN_RECORD"
@@ -89,9 +91,21 @@ update_record() (
     publish_record "$new"
 )
 
+# Replaces a deleted record with this node's copy, unless `module config` is newer.
+restore_record() {
+    [ -z "$(replicated_record)" ] || return 0
+    [ -z "$(find "$OWN_RECORD" -newer "$ACCEPTED" 2>/dev/null)" ] ||
+        publish_record "$(cat "$OWN_RECORD")"
+}
+
+# Puts the lines of the input into the record, for an application that runs on this node.
+note_use() {
+    { cat && say 'note :state running' && say "note :node $(uname -n)"; } | update_record
+}
+
 # Notes where the application uses its data now.
 note_places() {
-    { vital_settings | grep '^data '; say 'note :state running'; } | update_record
+    vital_settings | grep '^data ' | note_use
 }
 
 note_stop() {

@@ -224,7 +224,7 @@ arm_gate() {
     :
 }
 
-disarm_gate() {
+idle_gate() {
     :
 }
 

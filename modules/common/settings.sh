@@ -97,6 +97,7 @@ must_be_restored() {
 
 restore_settings() {
     [ -e "$ACCEPTED" ] || return 0
+    restore_record
     drop_empty_moves
     all=$(vital_settings)
     while read -r kind vital wanted <&3; do

@@ -95,7 +95,6 @@ progress_of() {
 }
 
 # Prints a line of the record for each alias, and a line "error TEXT" if a restart must restore it.
-# An alias that was added since the last `module config` does not hold the other databases back.
 alias_places() {
     all=$(vital_settings)
     accepted_settings | while read -r kind alias path; do
@@ -123,12 +122,32 @@ alias_places() {
     done
 }
 
+# Prints a line of the record for each alias that was added or removed since `module config`.
+added_aliases() {
+    place_record | sed -n 's/^\(note added:[^ ]*\).*/\1/p'
+    vital_settings | while read -r kind alias path; do
+        [ "$kind" != data ] || [ -n "$(value_of "$alias" <"$ACCEPTED")" ] ||
+            ! is_replicated "$path" || say "note added:$alias $path"
+    done
+}
+
+restore_added_aliases() {
+    place_record | sed -n 's/^note added://p' | while read -r alias path; do
+        [ -z "$(value_of "$alias" <"$ACCEPTED")" ] || continue
+        holds_data "$alias" "$path" || continue
+        [ "$(vital_settings | value_of "$alias")" != "$path" ] || continue
+        change_setting "$alias" "$path"
+        say "warning: this node lacked the alias $alias = $path, and now has it"
+    done
+}
+
 # A running Firebird follows a changed alias at once, so the gate cannot prevent that.
 while_running() {
     look_at_server && [ -e "$ACCEPTED" ] || return 0
     places=$(alias_places)
-    { say "$places" | grep -v '^error '; say 'note :state running'; } | update_record
     wrong=$(say "$places" | sed -n 's/^error //p' | head -n 1)
+    # An update that has reset the file has not removed the added aliases on purpose.
+    { say "$places" | grep -v '^error '; [ -n "$wrong" ] || added_aliases; } | note_use
     # Until the restart, the server would acknowledge writes on the wrong file.
     if [ "${0##*/}" = check_services ] && say "$places" | grep -q '^error [^ ]* names '; then
         ! with_systemd || asked --no-block stop "$(in_order | head -n 1)" 2>/dev/null
@@ -143,6 +162,7 @@ before_start() {
         [ "$kind" != data ] || reclaim_links "$path"
     done || exit 1
     restore_settings
+    restore_added_aliases
     while_running
 }
 

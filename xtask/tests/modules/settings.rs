@@ -111,7 +111,8 @@ struct FirebirdPair([CheckedNode; 2]);
 impl FirebirdPair {
     fn new() -> Self {
         havre_harness::need::programs(&["setpriv", "flock"]);
-        let pair = Self([(); 2].map(|()| CheckedNode::new(&[("isql-fb", "")])));
+        let node = |name| CheckedNode::new(&[("isql-fb", ""), ("uname", name)]);
+        let pair = Self(["echo a", "echo b"].map(node));
         pair.0[1].write("userconfig.xml", &pair.0[0].read("userconfig.xml"));
         for name in ["data/x", "data/y", "data/z", "outside"] {
             pair.0[0].write(name, name);
@@ -174,6 +175,33 @@ fn firebird_follows_no_older_copy_and_misses_no_alias() {
     let checker = r#"SERVICES= "${0%/*}/check_services""#;
     let output = node.refusals("firebird", checker, &[("FIREBIRD_ETC", &node.path(""))]);
     assert_eq!(output, "error: the alias shop has been removed\n");
+}
+
+#[test]
+fn a_move_that_was_not_replicated_lapses_when_the_other_node_serves() {
+    let pair = FirebirdPair::new();
+    let record = pair.0[0].path("data/.havre-data-places");
+    assert_eq!(pair.start(0), "data/x");
+    fs::create_dir(format!("{record}.new")).expect("the folder is writable");
+    pair.run(0, "data/y", "check_services");
+    fs::remove_dir(format!("{record}.new")).expect("it is empty");
+    assert_eq!([pair.start(1), pair.start(0)], ["data/x"; 2]);
+
+    pair.run(0, "data/z", "check_services");
+    fs::remove_file(record).expect("it exists");
+    assert_eq!([pair.start(0), pair.start(1)], ["data/z"; 2], "a deleted record is replaced");
+}
+
+#[test]
+fn an_alias_that_was_added_on_one_node_reaches_the_other() {
+    let pair = FirebirdPair::new();
+    let added = format!("\ncrm = {}", pair.0[0].path("data/y"));
+    for more in [&*added, ""] {
+        pair.run(1, "data/x", "postconfig");
+        pair.run(0, &format!("data/x{more}"), "check_services");
+        pair.start(1);
+        assert_eq!(pair.0[1].read("databases.conf").contains("crm = "), !more.is_empty());
+    }
 }
 
 #[test]
@@ -251,21 +279,25 @@ fn the_gate_checks_each_start_until_the_node_gives_the_application_up() {
         *"=Id "*) echo redis.service ;;
         *ExecStart*) echo "{ argv[]=$SAFEUSERVAR/redis-server $REDIS_CONF ; }" ;;
         *LoadState*) echo Id=redis ;;
-        is-active*) echo "$STATE" ;;
+        start*) echo active >"$SAFEUSERVAR/state" ;;
+        *stop*) echo inactive >"$SAFEUSERVAR/state" ;;
+        is-active*) cat "$SAFEUSERVAR/state" ;;
         esac"#;
-    let node =
-        CheckedNode::new(&[("systemctl", systemctl), ("redis-server", ""), ("redis-cli", "")]);
+    let programs = [("redis-server", ""), ("redis-cli", "")];
+    let node = CheckedNode::new(&[&programs[..], &[("systemctl", systemctl)]].concat());
+    node.write("state", "active");
     let (conf, data, files) = (node.path("redis.conf"), node.path("data"), node.path(""));
     let run = |script: &str, settings: &str| {
         node.write("redis.conf", &format!("appendonly yes\nappendfsync always\n{settings}"));
         let own = [("SERVICES", "redis"), ("SYSTEMD_RUNS", &files), ("REDIS_CONF", &conf)];
-        let state = if script.starts_with("stop") { "inactive" } else { "active" };
         let script = format!(r#""${{0%/*}}"/{script} >"$SAFEUSERVAR/output" 2>&1 || echo error"#);
-        node.refusals("redis", &script, &[&own[..], &[("STATE", state)]].concat()).is_empty()
+        node.refusals("redis", &script, &own).is_empty()
     };
-    let is_armed = || Path::new(&node.path("redis.service.d/havre-gate-")).exists();
+    let gate = node.path("redis.service.d/havre-gate-");
+    let is_armed = || Path::new(&gate).exists() && !Path::new(&format!("{gate}.idle")).exists();
     let old = format!("dir {data}");
     assert!(run("postconfig", &old) && run("start_prim", &old) && is_armed());
+    assert!(node.read("output").contains("redis already runs, so it is killed first"));
     node.write("data/appendonly.aof", "");
     for place in ["dir /opt".to_owned(), format!("{old}/copy")] {
         assert!(run("check_services", &place), "the edit is not in effect");
@@ -278,6 +310,7 @@ fn the_gate_checks_each_start_until_the_node_gives_the_application_up() {
     assert!(run("stop_prim PRIM PRIM start", &old) && is_armed());
     assert!(run("stop_prim PRIM WAIT stop", &old) && !is_armed());
 
+    node.write("state", "active");
     fs::remove_file(node.path("redis-cli")).expect("it exists");
     assert!(!run("check_services", &old));
     assert!(node.read("output").starts_with("cannot probe: "), "{}", node.read("output"));
