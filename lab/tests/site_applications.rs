@@ -127,3 +127,54 @@ fn a_write_ahead_log_that_was_moved_out_comes_back() {
     lab_try_with(&shipped("postgresql"), &["--faults", "none", "--shell", script])
         .ends(0, "the late row is 7");
 }
+
+#[test]
+#[ignore = "soak: waits for a checker to restart PostgreSQL"]
+fn postgresql_keeps_an_outside_tablespace_and_its_durability() {
+    need::servers();
+    need::postgresql();
+    let script = r#"node1 sh -c '
+        ask() { runuser -u postgres -- psql -Atc "$1" 2>/dev/null; }
+        cd /var/lib/postgresql/*/main && install -d -o postgres /opt/more || exit
+        ask "alter system set fsync = off"; ask "alter system set synchronous_commit = off"
+        ask "create tablespace more location \$\$/opt/more\$\$"
+        ask "create table late tablespace more as select 7"
+        for i in $(seq 300); do [ -d havre-tablespaces ] && ask "" && break; sleep 0.2; done
+        rm -r /opt/more
+        echo "row $(ask "table late"), $(ask "show fsync"), $(ask "show synchronous_commit")"'"#;
+    lab_try_with(&shipped("postgresql"), &["--faults", "none", "--shell", script])
+        .ends(0, "row 7, on, on");
+}
+
+#[test]
+#[ignore = "soak: waits for a checker to restart MariaDB"]
+fn a_table_that_was_made_outside_comes_back() {
+    need::servers();
+    need::programs(&["mariadbd"]);
+    let script = r#"node1 sh -c '
+        ask() { mariadb -Ne "$1" 2>/dev/null; }
+        install -d -o mysql /opt/more && ask "create database late" || exit
+        ask "create table late.t data directory = \"/opt/more\" as select 7"
+        for i in $(seq 300); do [ -e /var/lib/mysql/late/t.ibd ] && break; sleep 0.2; done
+        for i in $(seq 300); do ask "do 0" && break; sleep 0.2; done
+        rm -r /opt/more
+        echo "row $(ask "select * from late.t") is in $(cd /var/lib/mysql/late && echo t.i*)"'"#;
+    lab_try_with(&shipped("mariadb"), &["--faults", "none", "--shell", script])
+        .ends(0, "row 7 is in t.ibd");
+}
+
+#[test]
+#[ignore = "soak: waits for a checker to restart Redis"]
+fn redis_does_not_start_on_the_secondary_and_gets_its_log_back_without_a_login() {
+    need::servers();
+    need::programs(&["redis-server", "redis-cli"]);
+    let script = r#"node2 sh -c 'sed -i "/^appendonly/d" /etc/redis/redis.conf
+        systemctl start redis-server' || start=refused
+        node1 sh -c '
+        ask() { redis-cli --no-auth-warning -a "$@" 2>/dev/null; }
+        ask try config set requirepass new appendonly no && ask new set kept yes
+        for i in $(seq 300); do ask try ping | grep -q PONG && break; sleep 0.2; done
+        echo "the start was $0, and the key was kept: $(ask try get kept)"' "$start""#;
+    lab_try_with(&shipped("redis"), &["--faults", "none", "--shell", script])
+        .ends(0, "the start was refused, and the key was kept: yes");
+}

@@ -103,6 +103,37 @@ change_setting() (
     set_in_files "$1" "$1 = \"$2\"" $files
 )
 
+# Prints the link files in the data directory $1 whose tables were made with a DATA DIRECTORY that
+# is not replicated.
+outside_tables() {
+    for link in "$1"/*/*.isl; do
+        ! [ -f "$link" ] || ! is_replicated "$link" || is_replicated "$(cat -- "$link")" ||
+            say "$link"
+    done
+}
+
+# Copies those tables into the data directory. After a crash, which leaves ibtmp1 behind, the
+# recovery needs them at their old place, so the checker asks for another restart.
+reclaim_tables() {
+    outside_tables "${DATA%/}" | while IFS= read -r link; do
+        origin=$(cat -- "$link")
+        [ -f "$origin" ] || fail "the table in $origin is not replicated, and not on this node"
+        ! [ -e "$DATA/ibtmp1" ] || continue
+        # shellcheck disable=SC2016 # for the inner shell
+        as_owner_of "$DATA/." sh -c 'umask 007; exec <"$1"; '"$DURABLE_WRITE"'
+            rm -- "$2" && sync "${0%/*}"' "${link%.isl}.ibd" "$origin" "$link" ||
+            fail "$origin is not replicated and cannot be copied: make room, or replicate it too"
+        say "warning: $origin is not replicated, so the table continues in ${link%.isl}.ibd"
+    done || exit 1
+}
+
+while_running() {
+    send_record
+    [ -e "$ACCEPTED" ] || return 0
+    link=$(outside_tables "$(accepted datadir)" | head -n 1)
+    [ -z "$link" ] || fail "$(cat -- "$link") is not replicated: a restart copies that table back"
+}
+
 # Checks the data again, because the other node may have been upgraded since confcheck ran.
 before_start() {
     look_at_server
@@ -114,6 +145,7 @@ before_start() {
         case $entry in */ibdata* | */ib_logfile*) ;; *) [ -d "$entry" ] || continue ;; esac
         reclaim_links "$entry"
     done
+    reclaim_tables
     note_places
     objection=$(objection_to_data)
     [ -z "$objection" ] || fail "$objection"

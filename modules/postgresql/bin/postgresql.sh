@@ -53,6 +53,12 @@ as_owner() {
     fi
 }
 
+# Prints the value of the setting $1. Prints nothing on a node that has no data yet.
+setting() {
+    as_owner "$PGBIN/postgres" -C "$1" -D "$PGDATA" -c "data_directory=$PGDATA" \
+        -c "config_file=${PGCONF:-$PGDATA/postgresql.conf}" 2>/dev/null
+}
+
 # Prints the PIDs of all PostgreSQL processes that use PGDATA on this node. Only this network
 # namespace is searched, because two nodes may share one machine.
 processes() {

@@ -104,17 +104,28 @@ restore_setting() {
 while_running() {
     send_record
     [ "${ACCEPT_LOSS:-no}" != yes ] && look_at_server && has_append_only_file || return 0
-    if [ "$(unit_property MainPID "$(in_order | head -n 1)")" = 0 ] && [ -z "$(ask ping)" ]; then
+    pid=$(unit_property MainPID "$(in_order | head -n 1)")
+    if [ "$pid" = 0 ] && [ -z "$(ask ping)" ]; then
         continue_from_snapshot
         return 0
     fi
-    if ask 'config get appendonly' 'config get appendfsync' | grep -qxE 'no|everysec'; then
+    said=$(ask 'config get appendonly' 'config get appendfsync')
+    if say "$said" | grep -qxE 'no|everysec'; then
         say "warning: the server ran with settings that lose keys: switching them back"
         ask 'config set appendfsync always' 'config set appendonly yes' >/dev/null
+    elif say "$said" | grep -qE '^(NOAUTH|NOPERM|ERR unknown)' && has_closed_its_log "$pid"; then
+        fail "appendonly was switched off, and only a restart can switch it on without a login"
     fi
     # The server does not stop while it writes its first append-only file.
     case ${0##*/} in stop_*) wait_until "$START_LIMIT_S" is_not_rewriting ;; esac
     return 0
+}
+
+# Succeeds if the process $1 is a server that has no append-only file open.
+has_closed_its_log() {
+    grep -qsxE '(redis|valkey)-server' "/proc/$1/comm" &&
+        open=$(find "/proc/$1/fd" -type l -printf '%l\n' 2>/dev/null) &&
+        ! say "$open" | grep -qF -e "/$(setting appendfilename appendonly.aof)" -e .aof
 }
 
 after_stop() {
