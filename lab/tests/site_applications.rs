@@ -155,12 +155,15 @@ fn a_table_that_was_made_outside_comes_back() {
         ask() { mariadb -Ne "$1" 2>/dev/null; }
         install -d -o mysql /opt/more && ask "create database late" || exit
         ask "create table late.t data directory = \"/opt/more\" as select 7"
-        for i in $(seq 300); do [ -e /var/lib/mysql/late/t.ibd ] && break; sleep 0.2; done
+        ask "create table late.m engine = MyISAM data directory = \"/opt/more\" as select 1"
+        for i in $(seq 300); do [ -L /var/lib/mysql/late/m.MYD ] || break; sleep 0.2; done
         for i in $(seq 300); do ask "do 0" && break; sleep 0.2; done
         rm -r /opt/more
-        echo "row $(ask "select * from late.t") is in $(cd /var/lib/mysql/late && echo t.i*)"'"#;
+        ask "use late; alter table t force; alter table m force; rename table t to u" &&
+            echo row $(ask "select * from late.u, late.m")
+        ask "show databases" | grep havre || echo "and no new database"'"#;
     lab_try_with(&shipped("mariadb"), &["--faults", "none", "--shell", script])
-        .ends(0, "row 7 is in t.ibd");
+        .ends(0, "row 7 1\nand no new database");
 }
 
 #[test]

@@ -103,35 +103,74 @@ change_setting() (
     set_in_files "$1" "$1 = \"$2\"" $files
 )
 
-# Prints the link files in the data directory $1 whose tables were made with a DATA DIRECTORY that
-# is not replicated.
-outside_tables() {
-    for link in "$1"/*/*.isl; do
-        ! [ -f "$link" ] || ! is_replicated "$link" || is_replicated "$(cat -- "$link")" ||
-            say "$link"
+# InnoDB refuses to rebuild a table whose DATA DIRECTORY is inside the data directory. The tables
+# that Havre has copied into TABLE_COPIES are therefore reached through the links in TABLE_LINKS.
+TABLE_COPIES=mysql/havre-tables
+TABLE_LINKS=/var/lib/havre-tables-${SAFEMODULE:-}
+
+link_table_copies() {
+    for folder in "${DATA%/}/$TABLE_COPIES"/*; do
+        [ -d "$folder" ] || continue
+        [ "$(readlink "$TABLE_LINKS/${folder##*/}")" != "$folder" ] || continue
+        [ -d "$TABLE_LINKS" ] || install -d -m 700 -o "$(stat -c %u "$DATA/.")" "$TABLE_LINKS"
+        chcon --reference="$DATA/." "$TABLE_LINKS" 2>/dev/null
+        as_owner_of "$DATA/." ln -sfT --backup=simple -- "$folder" "$TABLE_LINKS/${folder##*/}" ||
+            fail "cannot link $TABLE_LINKS/${folder##*/} to $folder"
     done
 }
 
-# Copies those tables into the data directory. After a crash, which leaves ibtmp1 behind, the
-# recovery needs them at their old place, so the checker asks for another restart.
+# Prints where the InnoDB table with the link file $1 is. A path may be relative to the data
+# directory, and TABLE_LINKS exists only on nodes that have served.
+table_place() (
+    cd -- "${1%/*/*}" && place=$(cat -- "$1") || exit
+    copy=$TABLE_COPIES${place#"$TABLE_LINKS"}
+    [ "${place%/*/*}" != "$TABLE_LINKS" ] || ! [ -e "$copy" ] || place=$copy
+    realpath -m -- "$place"
+)
+
+# Prints the links in the data directory $1 to tables that were made with a DATA DIRECTORY that is
+# not replicated. InnoDB uses link files, and the other engines use symbolic links.
+outside_tables() {
+    for link in "$1"/*/*.isl "$1"/*/*.M[AY][DI]; do
+        if [ -L "$link" ]; then
+            outward_link "$link"
+        elif [ "${link##*.}" = isl ] && [ -f "$link" ] && is_replicated "$link"; then
+            is_replicated "$(table_place "$link")" || say "$link"
+        fi
+    done
+}
+
+# Copies those tables into the data directory.
 reclaim_tables() {
     outside_tables "${DATA%/}" | while IFS= read -r link; do
-        origin=$(cat -- "$link")
-        [ -f "$origin" ] || fail "the table in $origin is not replicated, and not on this node"
-        ! [ -e "$DATA/ibtmp1" ] || continue
-        # shellcheck disable=SC2016 # for the inner shell
-        as_owner_of "$DATA/." sh -c 'umask 007; exec <"$1"; '"$DURABLE_WRITE"'
-            rm -- "$2" && sync "${0%/*}"' "${link%.isl}.ibd" "$origin" "$link" ||
-            fail "$origin is not replicated and cannot be copied: make room, or replicate it too"
-        say "warning: $origin is not replicated, so the table continues in ${link%.isl}.ibd"
+        if [ -L "$link" ]; then reclaim_links "$link"; else reclaim_innodb_table "$link"; fi
     done || exit 1
+    link_table_copies
+}
+
+# The table keeps its link file, because InnoDB remembers the DATA DIRECTORY and would crash on a
+# rebuild without it. After a crash, which leaves ibtmp1 behind, the recovery needs the table at its
+# old place, so the checker asks for another restart.
+reclaim_innodb_table() {
+    origin=$(table_place "$1") table=${1#"${DATA%/}"/}
+    copy=${DATA%/}/$TABLE_COPIES/${table%.isl}.ibd
+    [ -f "$origin" ] || fail "the table in $origin is not replicated, and not on this node"
+    ! [ -e "$DATA/ibtmp1" ] || return 0
+    # shellcheck disable=SC2016 # for the inner shell
+    as_owner_of "$DATA/." sh -c 'umask 007; mkdir -p -- "${1%/*}" &&
+        sync "${1%/*/*}" "${1%/*/*/*}" && sh -c "$0" "$1" <"$2" &&
+        printf %s "$4" | sh -c "$0" "$3" || exit
+        mv -- "$2" "$2.havre-old"; exit 0' \
+        "$DURABLE_WRITE" "$copy" "$origin" "$1" "$TABLE_LINKS/${table%.isl}.ibd" ||
+        fail "$origin is not replicated and cannot be copied: make room, or replicate it too"
+    say "warning: $origin is not replicated, so the table continues in $copy"
 }
 
 while_running() {
     send_record
     [ -e "$ACCEPTED" ] || return 0
     link=$(outside_tables "$(accepted datadir)" | head -n 1)
-    [ -z "$link" ] || fail "$(cat -- "$link") is not replicated: a restart copies that table back"
+    [ -z "$link" ] || fail "the table behind $link is not replicated: a restart copies it back"
 }
 
 # Checks the data again, because the other node may have been upgraded since confcheck ran.
