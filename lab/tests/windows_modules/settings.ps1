@@ -50,6 +50,7 @@ function Restart-Server([string[]] $Lines) {
     $global:Processes = @(@{ Path = "$bin/mysqld.exe"; StartTime = Get-Date })
     $Installed.MySQL80.Status = 'Running'
 }
+(New-Item $data/new/mysql/db.opt).LastWriteTime = '2020-01-01'
 Copy-Item -Recurse $data/new $data/copy
 Restart-Server "datadir=$data/copy"
 Expect passes mariadb/check_answer ''
@@ -82,11 +83,12 @@ Expect passes mariadb/start_prim 'start MySQL80'
 
 # The server is restarted on new data, on an old copy, and on a current copy that is not replicated.
 $ini = "$data/my.ini"
-$null = New-Item -Force $data/fresh/mysql/db.opt, outside/mysql/db.opt
-(New-Item -Force outside/shop/sales.ibd).LastWriteTime = '2020-01-01'
-$null = New-Item -Force $data/copy/shop/sales.ibd
-foreach ($round in @("$data/fresh", 'older than*', 'warning: datadir had changed*'),
-    @("$PWD/outside", 'older than*', 'warning: datadir had changed*'),
+$null = New-Item -Force $data/fresh/mysql/db.opt
+$null = New-Item -Force $data/copy/shop/sales.ibd, $data/fresh/shop/sales.ibd -Value 'a row'
+Copy-Item -Recurse $data/copy outside
+Set-Content outside/shop/sales.ibd ''
+foreach ($round in @("$data/fresh", 'no current copy*', 'warning: datadir had changed*'),
+    @("$PWD/outside", 'no current copy*', 'warning: datadir had changed*'),
     @("$PWD/outside", 'not replicated', '*continues on its copy*datadir had changed*')) {
     if ($round[1] -eq 'not replicated') { Set-Content outside/shop/sales.ibd 'a late write' }
     Restart-Server "datadir=$($round[0])"
@@ -141,7 +143,7 @@ Expect passes firebird/start_prim '*shop had changed*'
 Expect-Line $bin/databases.conf "shop = $data/imported-*-own.fdb"
 Set-Content $data/imported-*-own.fdb ('1' * 52)
 Set-Content $bin/databases.conf "shop = $data/shop.fdb"
-Expect fails firebird/check_answer '*shop.fdb, which is older than*'
+Expect fails firebird/check_answer '*shop.fdb, which is no current copy*'
 Set-Content $bin/databases.conf ''
 Expect fails firebird/check_answer 'shop has been removed from the settings'
 Expect passes firebird/start_prim '*shop had changed*'
@@ -169,11 +171,11 @@ Expect passes firebird/start_prim 'start fb4'
 
 # PostgreSQL
 $env:SERVICES, $env:DIRECTORIES = 'pg17', "$PWD/pg `$1"
-function Add-Cluster([string] $Folder, [char] $System, [char] $Checkpoint, [int] $Table) {
-    $null = New-Item -Force $Folder/postgresql.conf, $Folder/base/5/$Table
+function Add-Cluster([string] $Folder, [char] $System, [char] $Checkpoint) {
+    $null = New-Item -Force $Folder/postgresql.conf
     $null = New-Item -Force $Folder/global/pg_control -Value ("$System" * 32 + "$Checkpoint" * 8)
 }
-Add-Cluster $env:DIRECTORIES a '5' 16384
+Add-Cluster $env:DIRECTORIES a '5'
 $command = "$PWD/pg_ctl.exe runservice -D `"$env:DIRECTORIES`" -t 300"
 Add-Service pg17 $command
 Expect passes postgresql/postconfig ''
@@ -187,7 +189,7 @@ if ($Registry.pg17.ImagePath -ne "$command -o `"-F -c fsync=on -c synchronous_co
     throw $Registry.pg17.ImagePath
 }
 # Only the last of these is a current copy.
-foreach ($copy in @('a', '4', 16384), @('b', '6', 1259), @('a', '5', 16384)) {
+foreach ($copy in @('a', '4'), @('b', '6'), @('a', '5')) {
     $folder = "$PWD/pg$(-join $copy)"
     Add-Cluster $folder @copy
     Add-Content $env:DIRECTORIES/postgresql.conf "data_directory = '$folder'"

@@ -162,20 +162,23 @@ function Test-Data([object] $Service, [string] $Name, [string] $Place) {
     Test-Path -LiteralPath $(if ($Name -eq 'datadir') { "$Place/mysql" } else { $Place })
 }
 
-# A current copy has every table of the original, and none that was written earlier. A copied file
-# keeps its time, so the nodes' clocks need not agree.
+# A copied file keeps its time, so the nodes' clocks need not agree. A current copy has an unchanged
+# file of the system tables, and every table of the original, neither older nor smaller.
 function Test-Older([string] $Place, [string] $Original) {
     if (-not (Test-Path -LiteralPath "$Original/mysql")) { return $false }
+    $isCopy = $false
     foreach ($folder in Get-ChildItem -LiteralPath $Original -Directory) {
         if ($folder.Name.StartsWith('#') -or $folder.GetDirectories('mysql')) { continue }
-        $tables = $folder.GetFiles() | Where-Object Name -Match '^[^#].*\.(ibd|frm|M[AY]D)$'
-        foreach ($file in $tables) {
-            $copy = [IO.File]::GetLastWriteTimeUtc("$Place/$($folder.Name)/$($file.Name)")
+        foreach ($file in $folder.GetFiles()) {
+            $copy = [IO.FileInfo] "$Place/$($folder.Name)/$($file.Name)"
             # Some file systems round times to 2 s.
-            if ($copy.AddSeconds(2) -lt $file.LastWriteTimeUtc) { return $true }
+            $lead = ($copy.LastWriteTimeUtc - $file.LastWriteTimeUtc).TotalSeconds
+            if ($folder.Name -eq 'mysql' -and [math]::Abs($lead) -le 2) { $isCopy = $true }
+            if ($file.Name -notmatch '^[^#].*\.(ibd|frm|M[AY]D)$') { continue }
+            if ($lead -lt -2 -or $copy.Length -lt $file.Length) { return $true }
         }
     }
-    $false
+    -not $isCopy
 }
 
 function Test-Importable([string] $Name) { $Name -eq 'datadir' }

@@ -96,17 +96,14 @@ function Edit-VitalSetting([object] $Service, [string] $Name, [string] $Value) {
 }
 
 # pg_control has the system identifier at offset 0, and the last checkpoint's position at 32
-# (PostgreSQL, src/include/catalog/pg_control.h). Another system replaces the original, as after an
-# upgrade, unless it has no table yet. Users' tables are files with a number from 16384 on.
+# (PostgreSQL, src/include/catalog/pg_control.h). Another system has none of the original's rows.
 function Test-Older([string] $Place, [string] $Original) {
     try {
         $new, $old = $Place, $Original | ForEach-Object {
             $control = [IO.File]::ReadAllBytes("$_/global/pg_control")
             @{ System = "$($control[0..7])"; Checkpoint = [BitConverter]::ToUInt64($control, 32) }
         }
-        if ($new.System -eq $old.System) { return $new.Checkpoint -lt $old.Checkpoint }
-        -not (Get-ChildItem -LiteralPath "$Place/base" -Recurse -File |
-            Where-Object { ($_.Name -as [long]) -ge 16384 } | Select-Object -First 1)
+        $new.System -ne $old.System -or $new.Checkpoint -lt $old.Checkpoint
     } catch {
         $false
     }

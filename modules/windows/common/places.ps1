@@ -95,7 +95,7 @@ function Register-Place([object] $Service, [string[]] $Kinds, [switch] $HasServe
             $place
         } elseif ($HasServed -and (Test-Older $used $place.Value)) {
             $isOlder = $true
-            $lost = "$name names $used, which is older than $($place.Value): new writes stay there"
+            $lost = "$name names $used, which is no current copy of $($place.Value)"
         } elseif (-not (Test-Replicated $used)) {
             $outside = $used
             if ($HasServed) { Format-Setting outside $name $used }
@@ -136,7 +136,7 @@ function Get-AddedAlias([object] $Service) {
 # A part replaces this function if its application has aliases.
 function Test-Alias { $false }
 
-# A part replaces this function if it can tell that the data at $Place lag behind the $Original.
+# A part replaces this function if it can tell that the data at $Place lack writes of the $Original.
 function Test-Older([string] $Place, [string] $Original) { $false }
 
 # A part replaces this function if the data that the setting $Name points at can be imported.
