@@ -159,11 +159,16 @@ fn a_table_that_was_made_outside_comes_back() {
         for i in $(seq 300); do [ -L /var/lib/mysql/late/m.MYD ] || break; sleep 0.2; done
         for i in $(seq 300); do ask "do 0" && break; sleep 0.2; done
         rm -r /opt/more
-        ask "use late; alter table t force; alter table m force; rename table t to u" &&
-            echo row $(ask "select * from late.u, late.m")
+        ask "use late; alter table t force; alter table m force; rename table t to u" || exit
+        ask "create database later" && mariadb-dump late u | mariadb later
+        : >/var/lib/mysql/late/u.isl
+        havre restart -m mariadb
+        for i in $(seq 300); do [ -L /var/lib/havre-tables-mariadb/later ] && break; sleep 0.2; done
+        for i in $(seq 300); do ask "do 0" && break; sleep 0.2; done
+        echo row $(ask "select * from late.u, late.m, later.u")
         ask "show databases" | grep havre || echo "and no new database"'"#;
     lab_try_with(&shipped("mariadb"), &["--faults", "none", "--shell", script])
-        .ends(0, "row 7 1\nand no new database");
+        .ends(0, "row 7 1 7\nand no new database");
 }
 
 #[test]

@@ -111,11 +111,24 @@ TABLE_LINKS=/var/lib/havre-tables-${SAFEMODULE:-}
 link_table_copies() {
     for folder in "${DATA%/}/$TABLE_COPIES"/*; do
         [ -d "$folder" ] || continue
-        [ "$(readlink "$TABLE_LINKS/${folder##*/}")" != "$folder" ] || continue
         [ -d "$TABLE_LINKS" ] || install -d -m 700 -o "$(stat -c %u "$DATA/.")" "$TABLE_LINKS"
         chcon --reference="$DATA/." "$TABLE_LINKS" 2>/dev/null
-        as_owner_of "$DATA/." ln -sfT --backup=simple -- "$folder" "$TABLE_LINKS/${folder##*/}" ||
+        # The server makes a folder there for a new database. Its tables have been copied by now.
+        # shellcheck disable=SC2016 # for the inner shell
+        as_owner_of "$DATA/." sh -c '[ -L "$1" ] || ! [ -d "$1" ] ||
+            mv -T -- "$1" "$(mktemp -u -- "$1.XXXXXX")"
+            ln -sfT -- "$0" "$1"' "$folder" "$TABLE_LINKS/${folder##*/}" ||
             fail "cannot link $TABLE_LINKS/${folder##*/} to $folder"
+    done
+}
+
+# InnoDB does not sync a link file, so a power cut after a rebuild of its table can leave it empty.
+refill_link_files() {
+    for link in "${DATA%/}"/*/*.isl; do
+        table=${link#"${DATA%/}"/}
+        table=${table%.isl}.ibd
+        [ -s "$link" ] || ! [ -e "$DATA/$TABLE_COPIES/$table" ] || printf %s "$TABLE_LINKS/$table" |
+            as_owner_of "$DATA/." sh -c "$DURABLE_WRITE" "$link"
     done
 }
 
@@ -134,7 +147,7 @@ outside_tables() {
     for link in "$1"/*/*.isl "$1"/*/*.M[AY][DI]; do
         if [ -L "$link" ]; then
             outward_link "$link"
-        elif [ "${link##*.}" = isl ] && [ -f "$link" ] && is_replicated "$link"; then
+        elif [ "${link##*.}" = isl ] && [ -s "$link" ] && is_replicated "$link"; then
             is_replicated "$(table_place "$link")" || say "$link"
         fi
     done
@@ -142,6 +155,7 @@ outside_tables() {
 
 # Copies those tables into the data directory.
 reclaim_tables() {
+    refill_link_files
     outside_tables "${DATA%/}" | while IFS= read -r link; do
         if [ -L "$link" ]; then reclaim_links "$link"; else reclaim_innodb_table "$link"; fi
     done || exit 1
