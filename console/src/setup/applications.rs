@@ -71,10 +71,10 @@ macro_rules! template {
     (services of $module:literal) => {
         template!($module: "application.sh", "check_services", "start_prim", "stop_prim")
     };
-    (database $module:literal) => {
+    (database $module:literal $(, $own:literal)*) => {
         template!($module: "application.sh", "check_services", "postconfig", "settings.sh",
             "approve_start", "gate.sh", "links.sh", "places.sh",
-            "start_prim", "stop_prim")
+            "start_prim", "stop_prim" $(, $own)*)
     };
     ($module:literal: $($script:literal),*) => {
         template!($module =>
@@ -124,7 +124,7 @@ const ON_LINUX: &[KnownApplication] = &[
         title: |_| "MariaDB, MySQL".to_owned(),
         about: words::about_database,
         mode: ServiceMode::Mirror,
-        template: template!(database "mariadb"),
+        template: template!(database "mariadb", "tables.sh"),
         questions: &[ADDRESS, SERVICES, (DIRECTORY, AnswerKind::Folder, "/var/lib/mysql")],
         adapt: |text, _| text,
         find: || first_service(&["mariadb", "mysql", "mysqld"]),
