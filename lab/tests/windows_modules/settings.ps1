@@ -87,7 +87,10 @@ $null = New-Item -Force $data/fresh/mysql/db.opt
 $null = New-Item -Force $data/copy/shop/sales.ibd, $data/fresh/shop/sales.ibd -Value 'a row'
 Copy-Item -Recurse $data/copy outside
 Set-Content outside/shop/sales.ibd ''
+Copy-Item -Recurse $data/copy $data/nightly
+(Get-Item $data/nightly/mysql).CreationTime = '2020-01-01'
 foreach ($round in @("$data/fresh", 'no current copy*', 'warning: datadir had changed*'),
+    @("$data/nightly", 'no current copy*', 'warning: datadir had changed*'),
     @("$PWD/outside", 'no current copy*', 'warning: datadir had changed*'),
     @("$PWD/outside", 'not replicated', '*continues on its copy*datadir had changed*')) {
     if ($round[1] -eq 'not replicated') { Set-Content outside/shop/sales.ibd 'a late write' }
@@ -213,3 +216,8 @@ $Registry.Parameters.SQLArg0, $Registry.Tcp.Enabled, $Registry.IPAll.TcpPort = '
 Expect passes sqlserver/start_prim '*-d had changed*TcpPort had*TCP/IP had*start MSSQLSERVER'
 Expect passes sqlserver/start_prim 'start MSSQLSERVER'
 Expect passes sqlserver/start_prim '*already runs*kill MSSQLSERVER start MSSQLSERVER'
+(New-Item sql/old.mdf).CreationTime = '2020-01-01'
+$Registry.Parameters.SQLArg0 = "-d$PWD/sql/old.mdf"
+$global:Processes = @(@{ Path = 'C:\sqlservr.exe'; StartTime = Get-Date })
+Expect fails sqlserver/check_answer '*old.mdf, which is no current copy*'
+$global:Processes = @()

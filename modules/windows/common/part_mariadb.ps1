@@ -162,8 +162,8 @@ function Test-Data([object] $Service, [string] $Name, [string] $Place) {
     Test-Path -LiteralPath $(if ($Name -eq 'datadir') { "$Place/mysql" } else { $Place })
 }
 
-# A copied file keeps its time, so the nodes' clocks need not agree. A current copy has an unchanged
-# file of the system tables, and every table of the original, neither older nor smaller.
+# A current copy was made after the last write to the original. It has an unchanged file of the
+# system tables, and every table, neither older nor smaller, because a copied file keeps its time.
 function Test-Older([string] $Place, [string] $Original) {
     if (-not (Test-Path -LiteralPath "$Original/mysql")) { return $false }
     $isCopy = $false
@@ -176,6 +176,7 @@ function Test-Older([string] $Place, [string] $Original) {
             if ($folder.Name -eq 'mysql' -and [math]::Abs($lead) -le 2) { $isCopy = $true }
             if ($file.Name -notmatch '^[^#].*\.(ibd|frm|M[AY]D)$') { continue }
             if ($lead -lt -2 -or $copy.Length -lt $file.Length) { return $true }
+            if (Test-WrittenSince $file.FullName "$Place/mysql") { return $true }
         }
     }
     -not $isCopy

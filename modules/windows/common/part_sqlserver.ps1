@@ -119,6 +119,8 @@ function Get-VitalSetting([object] $Service) {
     Format-Setting access TCP/IP (Get-Key "$key\$Tcp").Enabled
 }
 
+function Test-Older([string] $Place, [string] $Original) { Test-WrittenSince $Original $Place }
+
 function Edit-VitalSetting([object] $Service, [string] $Name, [string] $Value) {
     $key = Get-InstanceKey $Service
     switch ($Name) {

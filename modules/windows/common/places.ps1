@@ -136,6 +136,11 @@ function Get-AddedAlias([object] $Service) {
 # A part replaces this function if its application has aliases.
 function Test-Alias { $false }
 
+# Returns whether the file $Original was written after the file or folder $Copy was made.
+function Test-WrittenSince([string] $Original, [string] $Copy) {
+    [IO.File]::GetLastWriteTimeUtc($Original) -gt [IO.File]::GetCreationTimeUtc($Copy).AddSeconds(2)
+}
+
 # A part replaces this function if it can tell that the data at $Place lack writes of the $Original.
 function Test-Older([string] $Place, [string] $Original) { $false }
 
