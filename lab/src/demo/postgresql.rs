@@ -27,6 +27,8 @@ pub(crate) const OWNER: &str = "postgres";
 const STOP_LIMIT: Duration = Duration::from_secs(60);
 
 const COMMON: &str = include_str!("../../../modules/common/common.sh");
+const SERVICES: &str = include_str!("../../../modules/common/services.sh");
+const LINKS: &str = include_str!("../../../modules/common/links.sh");
 const FUNCTIONS: &str = include_str!("../../../modules/postgresql/bin/postgresql.sh");
 const PRESTART: &str = include_str!("../../../modules/postgresql/bin/prestart");
 const START: &str = include_str!("../../../modules/postgresql/bin/start_prim");
@@ -85,6 +87,8 @@ impl PostgreSql {
         );
         let scripts = [
             ("common.sh", COMMON.to_owned()),
+            ("services.sh", SERVICES.to_owned()),
+            ("links.sh", LINKS.to_owned()),
             ("postgresql.sh", format!("{places}{FUNCTIONS}")),
             ("prestart", PRESTART.to_owned()),
             ("start_prim", START.to_owned()),
