@@ -191,6 +191,11 @@ Expect passes postgresql/start_prim '*fsync had changed*synchronous_commit had c
 if ($Registry.pg17.ImagePath -ne "$command -o `"-F -c fsync=on -c synchronous_commit=on`"") {
     throw $Registry.pg17.ImagePath
 }
+Add-Service pg17 $command
+Expect passes postgresql/start_prim '*synchronous_commit had changed*'
+if ($Registry.pg17.ImagePath -ne "$command -o `"-c synchronous_commit=on`"") {
+    throw $Registry.pg17.ImagePath
+}
 # Only the last of these is a current copy.
 foreach ($copy in @('a', '4'), @('b', '6'), @('a', '5')) {
     $folder = "$PWD/pg$(-join $copy)"

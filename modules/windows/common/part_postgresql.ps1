@@ -91,8 +91,8 @@ function Edit-VitalSetting([object] $Service, [string] $Name, [string] $Value) {
     }
     # The command's options override every file.
     $options = "$(Get-Option $Service '-o') -c $Name=on".Trim()
-    Edit-Command $Service ' -o ("[^"]*"|\S+)' ''
-    Edit-Command $Service '$' " -o `"$options`""
+    $place = if ($Service.Arguments -ccontains '-o') { ' -o ("[^"]*"|\S+)' } else { '$' }
+    Edit-Command $Service $place " -o `"$options`""
 }
 
 # pg_control has the system identifier at offset 0, and the last checkpoint's position at 32
