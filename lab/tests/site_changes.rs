@@ -75,6 +75,35 @@ fn scripts_of_a_configuration(site: &OperatedCluster) {
 }
 
 #[test]
+fn a_mirror_is_not_protected_while_its_repeated_confcheck_fails() {
+    need::root();
+    let site = OperatedCluster::bare(&[]);
+    let shop = folder(&site, "shop", 0);
+    let (file, script) = (shop.join("conf/userconfig.xml"), shop.join("bin/confcheck"));
+    let user = r#"<user><var name="CONFCHECK_INTERVAL_S" value="1"/></user>"#;
+    let text = fs::read_to_string(&file).expect("it was written").replace("<user/>", user);
+    fs::write(&file, text).expect("writes");
+    let check = "#!/bin/sh\n! cat \"$SAFEVAR/refuse\" 2>/dev/null || { echo \"as $1\"; exit 1; }\n";
+    fs::write(&script, check).expect("writes");
+    fs::set_permissions(script, fs::Permissions::from_mode(0o755)).expect("the test owns it");
+    site.does(0, &format!("module install {}", shop.display()));
+    site.does(0, "module config -m shop");
+    site.does(0, "prim -m shop");
+    site.commands(1, "second -m shop");
+    site.whole("shop");
+
+    let refusal = site.cluster.state_dir(1).join("refuse");
+    let shows = |text: &str| wait_for(text, || site.does(0, "state -m shop").contains(text));
+    fs::write(&refusal, "").expect("writes");
+    shows("node2 reports a problem: confcheck fails: as repeated");
+    fs::write(&refusal, "error: fsync is off\n").expect("writes");
+    shows("confcheck fails: fsync is off");
+    fs::remove_file(refusal).expect("removes");
+    shows("is protected");
+    assert_eq!(site.status(0, "shop").starts, 1);
+}
+
+#[test]
 fn a_change_of_one_module_touches_no_other_and_is_made_on_all_nodes_or_on_none() {
     need::root();
     let mut site = OperatedCluster::bare(&[]);

@@ -11,6 +11,8 @@
 NEWLINE='
 '
 refusals=
+# It is "repeated" if the daemon checks a running module again, and reads only the errors.
+OCCASION=${1:-}
 
 found() {
     printf '%s\n' "$*"
@@ -161,6 +163,7 @@ require_link() {
 
 # Reports the size and the free space of each replicated directory.
 tell_sizes() {
+    [ "$OCCASION" != repeated ] || return 0
     for_each tell_size "$(replicated_directories)"
 }
 

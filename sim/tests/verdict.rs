@@ -376,6 +376,17 @@ fn a_membership_change_does_not_hide_a_broken_disk() {
 }
 
 #[test]
+fn a_node_that_its_confcheck_refuses_gives_no_protection() {
+    let pair = TestCluster::pair(mirror(Policy::Lease));
+    for refused in 0..2 {
+        let mut statuses = [A, B].map(|node| (status_of(&pair, node), 0, 0));
+        let safeguards = statuses[refused].0.modules[0].safeguards.as_mut().expect("a mirror");
+        safeguards.confcheck_problem = Some("fsync is off".to_owned());
+        assert_verdict!(judged(&statuses), Unprotected, Cause::Trouble { .. });
+    }
+}
+
+#[test]
 fn a_mirror_is_no_better_protected_than_the_mirrors_that_it_needs() {
     let pair = TestCluster::pair(mirror(Policy::Lease));
     let found = |needs: [usize; 3], impediment: Option<Impediment>| {

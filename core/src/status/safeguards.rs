@@ -75,6 +75,9 @@ pub struct MirrorSafeguards {
     /// Says why a witness that responds cannot be used.
     #[serde(default)]
     pub witness_problem: Option<String>,
+    /// Says why the module's `confcheck` would refuse this node now. The daemon adds it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub confcheck_problem: Option<String>,
     /// Whether another host answers for the virtual IP, although the peer is silent.
     #[serde(default)]
     pub address_answers: bool,

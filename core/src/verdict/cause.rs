@@ -94,8 +94,8 @@ pub enum VerdictCause {
         node: String,
         time_left: Option<Duration>,
     },
-    /// Replication or the virtual IP address does not work. `problem` is the text that the node
-    /// reports.
+    /// Replication, the virtual IP address or a check does not work. `problem` is the text that
+    /// the node reports.
     Trouble {
         node: String,
         problem: String,

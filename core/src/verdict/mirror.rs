@@ -222,7 +222,15 @@ fn weakness(primary: &Member<'_>, other: &Member<'_>) -> Option<VerdictCause> {
     }
     let pending = primary.status().filter(|it| it.checks.awaits_first_finding);
     let starting = pending.map(|_| VerdictCause::Changing { node: primary.name() });
-    primary.defect().or_else(|| other.defect()).or(starting)
+    let refused = || [primary, other].into_iter().find_map(refused_by_confcheck);
+    primary.defect().or_else(|| other.defect()).or_else(refused).or(starting)
+}
+
+/// Returns a cause if the application or its settings have changed on this node, so that a failover
+/// could fail or lose data.
+fn refused_by_confcheck(member: &Member<'_>) -> Option<VerdictCause> {
+    let problem = member.safeguards()?.confcheck_problem.clone()?;
+    Some(VerdictCause::Trouble { node: member.name(), problem })
 }
 
 /// Returns a failure of the application that matters more than a missing secondary. The first

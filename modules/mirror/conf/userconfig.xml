@@ -31,6 +31,7 @@
     <user starttimeout="3600">
       <var name="SERVICES" value="%SERVICES%"/>
       <var name="CHECK" value="%CHECK%"/>
+      <var name="CONFCHECK_INTERVAL_S" value="60"/>
     </user>
   </service>
 </safe>

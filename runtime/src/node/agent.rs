@@ -25,7 +25,7 @@ use std::{collections::BTreeMap, net::SocketAddr, rc::Rc, time::Duration};
 use havre_core::{
     effect::{Answer, Command, Effect, NodeInput, Outcome, Route, VolumeRequest},
     event::{Event, EventKind},
-    ids::{Incarnation, NodeId, OpId, RequestId},
+    ids::{Incarnation, ModuleId, NodeId, OpId, RequestId},
     machine::{Machine, Out},
     time::Instant,
     wire::message::Message,
@@ -88,6 +88,7 @@ struct Agent<M, N, O> {
     commands: JoinSet<(OpId, Option<CommandSequence>, Outcome)>,
     rejections: Rejections,
     identity: IdentityCheck,
+    confcheck_problems: BTreeMap<ModuleId, Option<String>>,
     reconfiguration: Option<ReconfigurationSink>,
     /// Opens the replies of the witness that a membership change brings. It seals nothing.
     next_witness: Option<Sealer>,
@@ -131,6 +132,7 @@ where
         commands: JoinSet::new(),
         rejections: Rejections::default(),
         identity: IdentityCheck::new(config.incarnation),
+        confcheck_problems: BTreeMap::new(),
         reconfiguration: None,
         next_witness: None,
         callers: BTreeMap::new(),
@@ -379,6 +381,10 @@ where
                 self.step(now, NodeInput::Checked { module, checker, finding });
                 true
             }
+            Some(InboxMessage::Confchecked { module, problem }) => {
+                self.confcheck_problems.insert(module, problem);
+                true
+            }
             Some(InboxMessage::Stop) | None => false,
         }
     }
@@ -442,6 +448,12 @@ where
             status.problems.extend(self.identity.problems(now));
             status.problems.extend(self.rejections.present(now));
             status.problems.extend(self.net.problems());
+            for module in &mut status.modules {
+                let problem = self.confcheck_problems.get(&module.module);
+                if let Some((safeguards, problem)) = module.safeguards.as_mut().zip(problem) {
+                    safeguards.confcheck_problem.clone_from(problem);
+                }
+            }
         }
         // If the caller has gone away, the reply is no longer needed.
         let _ = asker.send(answer);

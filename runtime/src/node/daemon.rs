@@ -9,6 +9,7 @@ mod end;
 pub mod layout;
 mod live;
 pub mod precopy;
+mod recheck;
 mod services;
 
 use std::{
@@ -225,6 +226,8 @@ async fn serve<P: Platform>(platform: &P, state_dir: &Path, ports: Ports) -> Res
     machine.iter().for_each(|machine| end::begin(state_dir, machine));
     tokio::task::spawn_local(end::go_on(inbox.clone(), left));
     tokio::task::spawn_local(health::keep(board, inbox.clone()));
+    let reporter = live.reporter.clone();
+    tokio::task::spawn_local(recheck::keep(state_dir.to_owned(), inbox.clone(), reporter));
     let (reload, reloads) = mpsc::unbounded_channel();
     let api = Api {
         inbox: inbox.clone(),

@@ -7,13 +7,15 @@
 //! | `config`, `postconfig` | after the configuration was applied, in this order |
 //! | `deconfig` | before the configuration is removed |
 //!
-//! They get the same environment as the other scripts, and each may run for [`SETUP_LIMIT`].
+//! They get the same environment as the other scripts, and each may run for [`SETUP_LIMIT`]. The
+//! daemon can also repeat `confcheck` while the module runs, with the argument `repeated`.
 
 use std::{
     fs::{self, File},
     io::{self, Read},
     path::{Path, PathBuf},
     process::{Child, Command, ExitStatus, Stdio},
+    sync::atomic::{AtomicU64, Ordering},
     time::{Duration, Instant},
 };
 
@@ -35,6 +37,7 @@ const POLL: Duration = Duration::from_millis(10);
 /// The limits on how much of each script's output is kept.
 const OUTPUT_BYTES_MAX: u64 = 32 * 1024;
 const LINES_MAX: usize = 200;
+const REASON_CHARS_MAX: usize = 500;
 
 /// The SafeKit scripts that Havre never calls, each with what replaces it.
 const NEVER_CALLED: [(&str, &str); 3] = [
@@ -118,7 +121,7 @@ pub fn run(state_dir: &Path, module: &InstalledModule, scripts: &[SetupScript]) 
         let Some(path) = HostSystem::OWN.find_program(&module.dir.join("bin"), name) else {
             continue;
         };
-        let (output, ended) = match run_one(state_dir, module, &path) {
+        let (output, ended) = match run_one(state_dir, module, &path, None) {
             Ok(done) => done,
             Err(error) => (String::new(), Err(ScriptFailure::Start(error))),
         };
@@ -131,6 +134,35 @@ pub fn run(state_dir: &Path, module: &InstalledModule, scripts: &[SetupScript]) 
         }
     }
     report
+}
+
+/// What a `confcheck` says about a running module.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum ConfcheckResult {
+    Accepted,
+    /// The script's first error, or else its last line.
+    Refused(String),
+    /// The script could not run to its end, as on an overloaded machine.
+    Unknown,
+}
+
+/// Runs the `confcheck` of a running module. Blocks until the script has exited.
+pub(crate) fn repeat_confcheck(state_dir: &Path, module: &InstalledModule) -> ConfcheckResult {
+    let name = SetupScript::Confcheck.file_name();
+    let Some(path) = HostSystem::OWN.find_program(&module.dir.join("bin"), name) else {
+        return ConfcheckResult::Accepted;
+    };
+    match run_one(state_dir, module, &path, Some("repeated")) {
+        Ok((_, Ok(()))) => ConfcheckResult::Accepted,
+        Ok((output, Err(ScriptFailure::Status(status)))) if status.code().is_some() => {
+            let mut lines = output.lines().map(str::trim).filter(|line| !line.is_empty());
+            let error = lines.clone().find_map(|line| line.strip_prefix("error: "));
+            let reason = error.or(lines.next_back()).map_or(status.to_string(), str::to_owned);
+            let reason = reason.replace(char::is_control, " ");
+            ConfcheckResult::Refused(reason.chars().take(REASON_CHARS_MAX).collect())
+        }
+        Ok(_) | Err(_) => ConfcheckResult::Unknown,
+    }
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -148,17 +180,21 @@ fn run_one(
     state_dir: &Path,
     module: &InstalledModule,
     path: &Path,
+    argument: Option<&str>,
 ) -> io::Result<(String, Result<(), ScriptFailure>)> {
+    static RUNS: AtomicU64 = AtomicU64::new(0);
     let places = places(state_dir, &module.name);
     let [(_, safe), (_, safe_bin), (_, safe_var), _, _, (_, user_var)] = &places;
     put_commands(safe, safe_bin)?;
     fs::create_dir_all(user_var)?;
     let (bin, conf) = (module.dir.join("bin"), module.dir.join("conf"));
     let script = path.file_name().unwrap_or_default().display();
-    let printed = ScriptOutput(user_var.join(format!("{script}.{}.txt", std::process::id())));
+    let (process, run) = (std::process::id(), RUNS.fetch_add(1, Ordering::Relaxed));
+    let printed = ScriptOutput(user_var.join(format!("{script}.{process}.{run}.txt")));
     let file = File::create(&printed.0)?;
     let mut command = launch(path);
     command
+        .args(argument)
         .current_dir(&bin)
         .env("SAFEMODULE", &module.name)
         .env("HAVRE_STATE_DIR", safe_var)

@@ -230,6 +230,7 @@ impl Mirror {
             // The module's checks fill in this field.
             dependencies: Vec::new(),
             witness_problem: None,
+            confcheck_problem: None,
             address_answers: self.address_answers(),
             is_prim_pending: self.is_prim_pending(),
             is_on_probation: self.is_on_probation,

@@ -17,6 +17,7 @@
     <user starttimeout="3600">
       <var name="VM_NAME" value="%VM_NAME%"/>
       <var name="DIRECTORIES" value="%DIRECTORY%"/>
+      <var name="CONFCHECK_INTERVAL_S" value="60"/>
     </user>
   </service>
 </safe>

@@ -26,6 +26,7 @@
     </check>
     <user starttimeout="3600">
       <var name="SERVICES" value="%SERVICES%"/>
+      <var name="CONFCHECK_INTERVAL_S" value="60"/>
     </user>
   </service>
 </safe>

@@ -24,6 +24,7 @@ pub(super) enum InboxMessage {
     Volume { module: ModuleId, event: VolumeEvent },
     Filter { module: ModuleId, event: FilterEvent },
     Checked { module: ModuleId, checker: CheckerId, finding: Finding },
+    Confchecked { module: ModuleId, problem: Option<String> },
     Send { to: NodeId, message: Message },
     Subscribe(ReconfigurationSink),
     ExpectWitness(Option<Box<ClusterConfig>>),
@@ -106,6 +107,11 @@ impl Inbox {
     /// exited.
     pub fn checked(&self, module: ModuleId, checker: CheckerId, finding: Finding) {
         let _ = self.sender.send(InboxMessage::Checked { module, checker, finding });
+    }
+
+    /// Sets what the status says about a module's `confcheck`.
+    pub(crate) fn confchecked(&self, module: ModuleId, problem: Option<String>) {
+        let _ = self.sender.send(InboxMessage::Confchecked { module, problem });
     }
 
     /// Sends a datagram to a member on all networks. Does nothing if the agent has exited.
