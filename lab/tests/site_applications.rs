@@ -172,6 +172,43 @@ fn a_table_that_was_made_outside_comes_back() {
 }
 
 #[test]
+#[ignore = "soak: waits for Havre to restart MariaDB"]
+fn mariadb_stays_durable_and_stays_on_its_node_after_a_crash_with_an_outside_table() {
+    need::servers();
+    need::programs(&["mariadbd"]);
+    let script = r#"node1 sh -c '
+        ask() { mariadb -Ne "$1" 2>/dev/null; }
+        soon() { for i in $(seq 300); do eval "$1" && return; sleep 0.2; done; false; }
+        ask "set global innodb_flush_log_at_trx_commit = 2"
+        soon "ask \"select @@innodb_flush_log_at_trx_commit\" | grep -q 1" || exit
+        install -d -o mysql /opt/more && ask "create database late" || exit
+        havre checker off -m mariadb
+        ask "create table late.t data directory = \"/opt/more\" as select 7"
+        systemctl kill -s KILL mariadb
+        havre checker on -m mariadb
+        soon "[ -e /opt/more/late/t.ibd.havre-old ] && ask \"do 0\"" || exit
+        havre log -m mariadb | grep -i switchover
+        echo "row $(ask "select * from late.t") is here"'"#;
+    let tried = lab_try_with(&shipped("mariadb"), &["--faults", "none", "--shell", script]);
+    tried.ends(0, "row 7 is here");
+    assert!(!tried.output.contains("witchover"), "{}", tried.output);
+}
+
+#[test]
+#[ignore = "soak: restarts PostgreSQL several times"]
+fn postgresql_starts_despite_a_replicated_setting_that_is_wrong() {
+    need::servers();
+    need::postgresql();
+    let script = r#"node1 sh -c '
+        ask() { runuser -u postgres -- psql -Atc "$1" 2>/dev/null; }
+        cd /var/lib/postgresql/*/main && ask "alter system set shared_preload_libraries = typo"
+        havre restart -m postgresql
+        for i in $(seq 300); do [ -e *.havre-failed ] && row=$(ask "select 7") && break; sleep 0.2; done
+        echo "row $row"'"#;
+    lab_try_with(&shipped("postgresql"), &["--faults", "none", "--shell", script]).ends(0, "row 7");
+}
+
+#[test]
 #[ignore = "soak: waits for a checker to restart Redis"]
 fn redis_does_not_start_on_the_secondary_and_gets_its_log_back_without_a_login() {
     need::servers();

@@ -214,7 +214,11 @@ end_turn() {
     exec 9<&-
 }
 
-# A module that keeps vital settings gets the next three functions from settings.sh.
+# A module that keeps vital settings gets the next four functions from settings.sh.
+
+start_or_fall_back() {
+    "$1"
+}
 
 take_turn() {
     :
@@ -228,11 +232,21 @@ idle_gate() {
     :
 }
 
-# A module for a specific application overrides the next five functions in its application.sh.
+# A module for a specific application overrides the next seven functions in its application.sh.
 
 # Runs before the services start, when this node has the virtual IP and the data. May call `fail`.
 before_start() {
     :
+}
+
+# Prints the files from which the application reads its settings (see fallback.sh).
+settings_files() {
+    :
+}
+
+# Succeeds if before_start has work left that needs an orderly stop first.
+needs_second_start() {
+    false
 }
 
 # Runs before each probe of the checker, and before the services stop. May call `fail`.

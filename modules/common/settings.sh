@@ -13,6 +13,7 @@
 # The KIND of a changed setting says when it is restored, so that deliberate changes stay:
 #   data    if the data are still at the accepted place
 #   port    always
+#   fixed   always, because a recovery on the other node needs the same value
 #   flush   if it was 1 or 3, which sync each commit, and is neither now
 #   secret  if it is empty now
 #   access  if it admitted clients, and they are shut out now
@@ -30,6 +31,8 @@ DURABLE_WRITE='rm -f -- "$0.new" && cat >"$0.new" && sync "$0.new" && mv -- "$0.
 . "${0%/*}/places.sh"
 # shellcheck source=/dev/null
 . "${0%/*}/gate.sh"
+# shellcheck source=/dev/null
+. "${0%/*}/fallback.sh"
 
 write_durably() {
     sh -c "$DURABLE_WRITE" "$1"

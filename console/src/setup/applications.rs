@@ -73,7 +73,7 @@ macro_rules! template {
     };
     (database $module:literal $(, $own:literal)*) => {
         template!($module: "application.sh", "check_services", "postconfig", "settings.sh",
-            "approve_start", "gate.sh", "links.sh", "places.sh",
+            "approve_start", "fallback.sh", "gate.sh", "links.sh", "places.sh",
             "start_prim", "stop_prim" $(, $own)*)
     };
     ($module:literal: $($script:literal),*) => {
@@ -106,7 +106,8 @@ const ON_LINUX: &[KnownApplication] = &[
         about: words::about_database,
         mode: ServiceMode::Mirror,
         template: template!(
-            "postgresql": "check_answer", "links.sh", "postgresql.sh", "start_prim", "stop_prim"
+            "postgresql": "check_answer", "fallback.sh", "links.sh", "postgresql.sh",
+            "start_prim", "stop_prim"
         ),
         questions: &[
             ADDRESS,
@@ -172,7 +173,10 @@ const ON_LINUX: &[KnownApplication] = &[
         title: words::web_site,
         about: words::about_web_site,
         mode: ServiceMode::Mirror,
-        template: template!("nginx": "check_answer", "nginx.sh", "start_prim", "stop_prim"),
+        template: template!(
+            "nginx": "check_answer", "fallback.sh", "links.sh", "nginx.sh", "start_prim",
+            "stop_prim"
+        ),
         questions: &[
             ADDRESS,
             ("SITE", AnswerKind::Folder, "/var/www/html"),

@@ -29,6 +29,7 @@ const STOP_LIMIT: Duration = Duration::from_secs(60);
 const COMMON: &str = include_str!("../../../modules/common/common.sh");
 const SERVICES: &str = include_str!("../../../modules/common/services.sh");
 const LINKS: &str = include_str!("../../../modules/common/links.sh");
+const FALLBACK: &str = include_str!("../../../modules/common/fallback.sh");
 const FUNCTIONS: &str = include_str!("../../../modules/postgresql/bin/postgresql.sh");
 const PRESTART: &str = include_str!("../../../modules/postgresql/bin/prestart");
 const START: &str = include_str!("../../../modules/postgresql/bin/start_prim");
@@ -89,6 +90,7 @@ impl PostgreSql {
             ("common.sh", COMMON.to_owned()),
             ("services.sh", SERVICES.to_owned()),
             ("links.sh", LINKS.to_owned()),
+            ("fallback.sh", FALLBACK.to_owned()),
             ("postgresql.sh", format!("{places}{FUNCTIONS}")),
             ("prestart", PRESTART.to_owned()),
             ("start_prim", START.to_owned()),

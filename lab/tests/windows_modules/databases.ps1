@@ -38,7 +38,7 @@ $Sql.Fault = -2
 Expect fails sqlserver/check_answer '(local)\SHOP does not answer*'
 $Sql.Fault = 0
 $env:SERVICES = 'missing, MSSQL$SHOP'
-Expect fails sqlserver/start_prim 'missing: cannot start'
+Expect fails sqlserver/start_prim 'missing: cannot start *'
 
 # PostgreSQL
 $bin, $data = "$PWD/Program Files/pg", "$PWD/pg data"

@@ -103,6 +103,45 @@ foreach ($round in @("$data/fresh", 'no current copy*', 'warning: datadir had ch
 Expect-Line $ini "*datadir = `"$data/imported-*-outside`"*"
 Expect-Line $data/imported-*/shop/sales.ibd 'a late write'
 
+# A table that the server has dropped in a valid copy does not undo the move.
+$current = (Get-Item $data/imported-*).FullName
+Copy-Item -Recurse $current $data/moved
+(New-Item $data/moved/ibtmp1).CreationTime = (Get-Date).AddSeconds(-1)
+Remove-Item $data/moved/shop/sales.ibd
+Restart-Server "datadir=$data/moved"
+Expect passes mariadb/check_answer ''
+
+# The server has used a log that is not replicated, and settings without durability.
+Set-Content $data/moved/ib_logfile0 old
+(Get-Item $data/moved/ib_logfile0).LastWriteTime = '2020-01-01'
+$null = New-Item -Force fast/ib_logfile0 -Value new
+$persisted = '{"server":{"innodb_flush_log_at_trx_commit":{"Value":"2","Metadata":{}}}}'
+foreach ($log in 'old', 'new') {
+    Set-Content $data/moved/mysqld-auto.cnf $persisted
+    Restart-Server "datadir=$data/moved", "innodb_log_group_home_dir=$PWD/fast", 'skip-log-bin',
+        'innodb_flush_method=nosync'
+    if ($log -eq 'new') { Expect fails mariadb/check_answer '*another innodb_log_group_home_dir' }
+    $global:Processes = @()
+    Expect passes mariadb/start_prim '*home_dir had*log_bin had*method had*trx_commit had*start*'
+    Expect-Line $data/moved/ib_logfile0 $log
+    Expect-Line $data/moved/mysqld-auto.cnf $persisted.Replace('2', '1')
+}
+
+# An edit that prevents the start is taken back, but not one that a passing failure has met.
+Add-Content $ini 'tuned=1'
+$global:Starts, $global:StartFails = 0, { ($global:Starts++) -eq 0 }
+Expect passes mariadb/start_prim '*trying the last good*start MySQL80'
+Expect-Line $ini '*tuned=1'
+Add-Content $ini 'typo=1'
+$global:StartFails = { $true }
+Expect fails mariadb/start_prim '*MySQL80 does not start*'
+Expect-Line $ini '*typo=1'
+$global:StartFails = { (Get-Content $ini) -match 'typo' }
+Expect passes mariadb/start_prim '*my.ini prevented the start*'
+Expect-Line $ini '*tuned=1'
+Expect-Line "$ini.havre-failed" '*typo=1'
+$global:StartFails = { $false }
+
 # Firebird, after an update that has reset its files.
 $bin, $data = "$PWD/Firebird_4_0", "$PWD/fb4"
 $env:SERVICES, $env:DIRECTORIES = 'fb4', $data

@@ -38,12 +38,14 @@ function Add-Service([string] $Name, [string] $Command, [string] $Account = 'Loc
     $Registry[$Name] = @{ ImagePath = $Command; ObjectName = $Account }
 }
 
-# `havre application STEP`. It cannot stop the service "stuck".
+# `havre application STEP`. It cannot stop the service "stuck". A start fails if $StartFails says so.
+$global:StartFails = { $false }
 function havre.exe($Command, $Step, $Option) {
     $global:LASTEXITCODE = 0
     foreach ($name in ($Option ?? $env:SERVICES) -replace '^--services=' -split '\s*,\s*') {
         $service = $Installed.Values | Where-Object { $name -in $_.Name, $_.DisplayName }
-        if (-not $service -or "$Step $name" -eq 'stop stuck') {
+        if (-not $service -or "$Step $name" -eq 'stop stuck' -or
+            ($Step -eq 'start' -and (& $StartFails))) {
             $global:LASTEXITCODE = 1
             "${name}: cannot $Step"
         } elseif ($Step -ne 'confcheck') {

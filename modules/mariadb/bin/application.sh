@@ -14,6 +14,8 @@ keep_installed mariadb mysql mysqld
 # Red Hat installs the server outside PATH.
 SERVER=$(first_program mariadbd mysqld /usr/libexec/mariadbd /usr/libexec/mysqld)
 ADMIN=$(first_program mariadb-admin mysqladmin)
+CLIENT=$(first_program mariadb mysql)
+PERSISTED=mysqld-auto.cnf
 
 # Prints the server's configured options as NAME=VALUE. `--help` would also print the defaults, but
 # is not used because it writes to the data directory.
@@ -36,6 +38,13 @@ look_at_server() {
     VERSION=$(printf '%s\n' "${banner#* Ver }" | version_in 2)
     OPTIONS=$(options)
     DATA=$(setting datadir /var/lib/mysql)
+    OPTIONS=$(say "$OPTIONS" && persisted_options)
+}
+
+# Prints the values that MySQL's SET PERSIST has stored. They override the option files.
+persisted_options() {
+    [ "$PRODUCT" != MySQL ] || grep -osE '"[a-z_]+" *: *\{ *"Value" *: *"[^"]*"' "$DATA/$PERSISTED" |
+        awk -F '"' '{ print $2 "=" $6 }'
 }
 
 # Prints an error if the data directory belongs to the other product or to a newer version.
@@ -61,12 +70,40 @@ has_binary_log() {
     esac
 }
 
-# Without a binary log, sync_binlog counts as 1, so that it is set once the log is switched on.
+# Prints where the binary log is, or off.
+binary_log() {
+    if has_binary_log; then setting log_bin on; else say off; fi
+}
+
+# Prints the option $1 as a vital setting. It counts as 1 unless it has one of the unsafe values $2.
+unless_unsafe() {
+    say "flush $1 $(setting "$1" | grep -ixE "$2" || say 1)"
+}
+
+# Prints the files that the server keeps in the folder of the option $1.
+files_of() {
+    case $1 in
+        innodb_data_home_dir) say 'ibdata*' ;;
+        innodb_log_group_home_dir) say 'ib_logfile* #innodb_redo' ;;
+        innodb_undo_directory) say 'undo*' ;;
+        aria_log_dir_path) say 'aria_log*' ;;
+    esac
+}
+
+# Without a binary log, sync_binlog counts as 1.
 vital_settings() {
     case $PRODUCT in MariaDB) usual=0 ;; *) usual=1 ;; esac
     period=1
     ! has_binary_log || period=$(setting sync_binlog $usual)
-    printf '%s\n' "data datadir ${DATA%/}" "port port $(setting port 3306)" \
+    say "data datadir ${DATA%/}"
+    for place in innodb_data_home_dir innodb_log_group_home_dir innodb_undo_directory \
+        aria_log_dir_path; do
+        say "fixed $place $(setting $place . | sed 's,\(.\)/*$,\1,')"
+    done
+    say "fixed log_bin $(binary_log)"
+    unless_unsafe innodb_flush_method 'nosync|littlesync'
+    unless_unsafe default_storage_engine 'myisam|memory|heap'
+    printf '%s\n' "port port $(setting port 3306)" \
         "flush innodb_flush_log_at_trx_commit $(setting innodb_flush_log_at_trx_commit 1)" \
         "flush sync_binlog $period" \
         "access skip_networking $(setting skip_networking 0)" \
@@ -92,24 +129,91 @@ option_files() {
         done
 }
 
-change_setting() (
+all_option_files() {
+    option_files "${MYSQL_CONF:-/etc/my.cnf}" 4
+    [ -n "${MYSQL_CONF:-}" ] || option_files /etc/mysql/my.cnf 4
+}
+
+settings_files() {
+    all_option_files
+    ! [ -e "$ACCEPTED" ] || say "$(accepted datadir)/$PERSISTED"
+}
+
+change_setting() {
+    case $1:$2 in
+        innodb_flush_method:*) set -- "$1" fsync ;;
+        default_storage_engine:*) set -- "$1" InnoDB ;;
+        log_bin:*)
+            case $2 in off) line=skip_log_bin ;; on) line=log_bin ;; *) line="$1 = \"$2\"" ;; esac
+            last=$(say "$OPTIONS" | grep -oE '^(skip_|disable_)?log_bin=' | tail -n 1)
+            set_option "${last%=}" "$line"
+            return
+            ;;
+    esac
+    [ -z "$(files_of "$1")" ] || fetch_files "$1" "$2"
+    set_option "$1" "$1 = \"$2\""
+    persisted_options | grep -q "^$1=" || return 0
+    # shellcheck disable=SC2016 # for the inner shell
+    as_owner_of "$DATA/." sh -c 'umask 027; text=$(sed -E "$2" "$1") &&
+        printf %s "$text" | sh -c "$0" "$1"' "$DURABLE_WRITE" "$DATA/$PERSISTED" \
+        "s|(\"$1\" *: *\\{ *\"Value\" *: *\")[^\"]*|\\1$2|"
+}
+
+# Replaces the option $1 with the line $2.
+set_option() (
     groups='mysqld|server|client-server|galera|mariadbd?'
     # shellcheck disable=SC2034 # for settings.sh
     SETTING_GROUPS="^.($groups)(-$VERSION)?]" FIRST_GROUP='[mysqld]
 '
-    files=$(option_files "${MYSQL_CONF:-/etc/my.cnf}" 4
-        [ -n "${MYSQL_CONF:-}" ] || option_files /etc/mysql/my.cnf 4)
     IFS='
 '
-    # shellcheck disable=SC2086 # a list of files
-    set_in_files "$1" "$1 = \"$2\"" $files
+    # shellcheck disable=SC2046 # a list of files
+    set_in_files "${1:-log_bin}" "$2" $(unset IFS; all_option_files)
 )
+
+# Copies the files from the folder that the option $1 names now into the accepted folder $2, if they
+# were moved away from there. The gate has kept the server from using them.
+fetch_files() {
+    # shellcheck disable=SC2016 # for the inner shell
+    as_owner_of "$DATA/." sh -c 'cd -- "$0" || exit
+        for pattern in $1; do for source in "$2"/$pattern; do
+            target=$3/${source##*/}
+            [ -e "$source" ] && ! [ -e "$target" ] || continue
+            mkdir -p -- "$3" && rm -rf -- "$3/.havre-copy" && cp -RLp -- "$source" "$3/.havre-copy" &&
+                find "$3/.havre-copy" -exec sync {} + && mv -T -- "$3/.havre-copy" "$target" &&
+                sync "$3" || exit
+        done; done' "$DATA" "$(files_of "$1")" "$(setting "$1" .)" "$2" ||
+        fail "the files in $1 cannot be copied back to $2: make room"
+}
 
 while_running() {
     send_record
     [ -e "$ACCEPTED" ] || return 0
+    [ "${ACCEPT_LOSS:-no}" = yes ] || restore_durability
     link=$(outside_tables "$(accepted datadir)" | head -n 1)
     [ -z "$link" ] || fail "the table behind $link is not replicated: a restart copies it back"
+}
+
+# Undoes a SET GLOBAL that gives up durability. That needs root's login without a password, which
+# MariaDB has by default, or the password in /root/.my.cnf.
+restore_durability() {
+    socket=$(setting socket)
+    for name in $(ask "select concat_ws(' ',
+        if(@@innodb_flush_log_at_trx_commit in (1, 3), null, 'innodb_flush_log_at_trx_commit'),
+        if(@@log_bin and @@sync_binlog != 1 and @@innodb_flush_log_at_trx_commit != 3,
+            'sync_binlog', null))"); do
+        ! ask "set global $name = 1" ||
+            say "warning: the server ran with a $name that loses writes: switching it back"
+    done
+}
+
+ask() {
+    HOME=/root ANSWER_LIMIT_S=2 in_time "$CLIENT" --host=localhost --protocol=socket \
+        ${socket:+"--socket=$socket"} --batch --skip-column-names --execute="$1" 2>/dev/null
+}
+
+needs_second_start() {
+    [ -e "$ACCEPTED" ] && [ -n "$(outside_tables "$(accepted datadir)")" ]
 }
 
 # Checks the data again, because the other node may have been upgraded since confcheck ran.

@@ -63,7 +63,7 @@ reclaim_tables() {
 
 # The table keeps its link file, because InnoDB remembers the DATA DIRECTORY and would crash on a
 # rebuild without it. After a crash, which leaves ibtmp1 behind, the recovery needs the table at its
-# old place, so the checker asks for another restart.
+# old place, so the copy waits for a second start.
 reclaim_innodb_table() {
     origin=$(table_place "$1") table=${1#"${DATA%/}"/}
     copy=${DATA%/}/$TABLE_COPIES/${table%.isl}.ibd

@@ -53,9 +53,19 @@ as_owner() {
     fi
 }
 
+# Runs a command like as_owner, but writes nothing to the system log, so it suits repeated checks.
+quietly_as_owner() {
+    cd / || fail "cannot change to /"
+    if [ "$(id -un)" = "$PGOWNER" ]; then
+        "$@"
+    else
+        setpriv --reuid="$PGOWNER" --regid="$(id -g "$PGOWNER")" --init-groups env -u HOME "$@"
+    fi
+}
+
 # Prints the value of the setting $1. Prints nothing on a node that has no data yet.
 setting() {
-    as_owner "$PGBIN/postgres" -C "$1" -D "$PGDATA" -c "data_directory=$PGDATA" \
+    quietly_as_owner "$PGBIN/postgres" -C "$1" -D "$PGDATA" -c "data_directory=$PGDATA" \
         -c "config_file=${PGCONF:-$PGDATA/postgresql.conf}" 2>/dev/null
 }
 

@@ -46,6 +46,10 @@ look_at_server() {
     DATA=$(setting dir /)
 }
 
+settings_files() {
+    ! look_at_server 2>/dev/null || say "$REDIS_CONF"
+}
+
 vital_settings() {
     printf 'data dir %s\n' "${DATA%/}"
     for entry in data:dbfilename=dump.rdb data:appendfilename=appendonly.aof \

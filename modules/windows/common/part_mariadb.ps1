@@ -1,5 +1,15 @@
 # MariaDB or MySQL. See services.ps1.
 $Title, $Pattern = 'MariaDB or MySQL', '^(mysqld|mariadbd)\.exe$'
+# The files that the server keeps in the folder of each option.
+$Folders = [ordered] @{
+    innodb_data_home_dir = '^ibdata'; innodb_log_group_home_dir = '^(ib_logfile|#innodb_redo$)'
+    innodb_undo_directory = '^undo'; aria_log_dir_path = '^aria_log'
+}
+# Each option's values that skip the flush, and a value that does not.
+$Risks = [ordered] @{
+    innodb_flush_method = '^(nosync|littlesync)$', 'unbuffered'
+    default_storage_engine = '^(myisam|memory|heap)$', 'InnoDB'
+}
 
 # Returns the server's options by name, with its Product and Version. A service also reads the
 # group that has its name (MySQL's manual, "Starting MySQL as a Windows Service"), which
@@ -28,6 +38,12 @@ function Get-Server([object] $Service) {
         $name, $value = $Matches[1].Replace('-', '_'), "$($Matches[2])"
         if ($name -match '^(skip_|disable_)?log_bin$') { $server.HasLog = $name -eq 'log_bin' }
         $server["--$name"] = if ($value) { $value.Substring(1) } else { 'on' }
+    }
+    # The values that MySQL's SET PERSIST has stored override the option files.
+    $server.Persisted = "$(Get-DataDirectory $Service $server)/mysqld-auto.cnf"
+    $text = if ($server.Product -eq 'MySQL') { Read-File $server.Persisted }
+    foreach ($found in [regex]::Matches("$text", '"(\w+)"\s*:\s*\{\s*"Value"\s*:\s*"([^"]*)"')) {
+        $server["--$($found.Groups[1].Value)"] = $found.Groups[2].Value
     }
     $server
 }
@@ -77,10 +93,10 @@ function Assert-Durability([hashtable] $Server) {
     if ($flush -ne '1' -and -not $syncsTwice) {
         Deny-Loss "innodb_flush_log_at_trx_commit is $flush" 'set it to 1 in my.ini'
     }
-    if ((Get-Setting $Server innodb_flush_method) -in 'nosync', 'littlesync') {
+    if ((Get-Setting $Server innodb_flush_method) -match $Risks.innodb_flush_method[0]) {
         Deny-Loss 'innodb_flush_method leaves out the flush' 'remove it from my.ini'
     }
-    if ((Get-Setting $Server default_storage_engine) -in 'myisam', 'memory', 'heap') {
+    if ((Get-Setting $Server default_storage_engine) -match $Risks.default_storage_engine[0]) {
         Deny-Loss 'new tables use a storage engine that does not sync' (
             'set default_storage_engine = InnoDB in my.ini')
     }
@@ -107,11 +123,6 @@ function Assert-Node([object] $Service) {
     }
     $data = Get-DataDirectory $Service $server
     Assert-Place $server $data
-    # The values that MySQL's SET PERSIST has stored override the option files.
-    $persisted = "$(Read-File "$data/mysqld-auto.cnf")"
-    foreach ($found in [regex]::Matches($persisted, '"(\w+)"\s*:\s*\{\s*"Value"\s*:\s*"([^"]*)"')) {
-        $server["--$($found.Groups[1].Value)"] = $found.Groups[2].Value
-    }
     Assert-Durability $server
     if ((Get-Setting $server skip_networking) -in 'on', '1', 'true') {
         Deny-Node 'no client can connect: remove skip_networking from my.ini'
@@ -124,21 +135,50 @@ function Get-VitalSetting([object] $Service) {
     $server = Get-Server $Service
     if ($server.IsShared) { Format-Setting data defaults-file $server.File }
     $source = if ($server.IsShared) { 'replicated' } else { 'local' }
-    foreach ($row in 'data datadir', 'port port 3306', 'flush innodb_flush_log_at_trx_commit 1',
-        "flush sync_binlog $([int] ($server.Product -eq 'MySQL'))", 'access skip_networking 0',
-        'access bind_address *') {
+    $rows = @('data datadir') + @($Folders.Keys | ForEach-Object { "fixed $_ ." }) +
+        'fixed log_bin on' + @($Risks.Keys | ForEach-Object { "flush $_" }) + 'port port 3306' +
+        'flush innodb_flush_log_at_trx_commit 1' +
+        "flush sync_binlog $([int] ($server.Product -eq 'MySQL'))" + 'access skip_networking 0' +
+        'access bind_address *'
+    foreach ($row in $rows) {
         $kind, $name, $usual = -split $row
         $value = Get-Setting $server $name $usual
         if ($kind -eq 'data') { $value = Get-DataDirectory $Service $server }
-        # Without a binary log it counts as 1, so that it is set once the log is switched on.
+        if ($Folders[$name]) { $value = "$value".Replace('\', '/') -replace '^$', '.' }
+        if ($Risks[$name] -and $value -notmatch $Risks[$name][0]) { $value = 1 }
+        if ($name -eq 'log_bin' -and -not $server.HasLog) { $value = 'off' }
         if ($name -eq 'sync_binlog' -and -not $server.HasLog) { $value = 1 }
         if ($server.IsAbsent) { $value = '' }
         Format-Setting $kind $name $value $source
     }
 }
 
+function Get-SettingsFile([object] $Service) {
+    @($Service.Arguments -like '--defaults-file=*') -replace '^[^=]*='
+    $data = (Find-Setting (Get-AcceptedSetting $Service) datadir).Value
+    if ($data -and (Test-Path -LiteralPath $data)) { "$data/mysqld-auto.cnf" }
+}
+
+# Copies the files from the folder that the option $Name names now into the accepted $Folder, if
+# they were moved away from there, or if the server has used them since.
+function Import-File([object] $Service, [hashtable] $Server, [string] $Name, [string] $Folder) {
+    $data = Get-DataDirectory $Service $Server
+    $from, $to = (Get-Setting $Server $Name '.'), $Folder | ForEach-Object { Join-Relative $data $_ }
+    foreach ($source in Get-ChildItem -LiteralPath $from -ErrorAction SilentlyContinue) {
+        $target = Get-Item -LiteralPath "$to/$($source.Name)" -ErrorAction SilentlyContinue
+        if ($source.Name -notmatch $Folders[$Name]) { continue }
+        $isNewer = $source.LastWriteTimeUtc -gt $target.LastWriteTimeUtc
+        if ($target -and -not ($isNewer -and (Test-Served $Service $Name))) { continue }
+        $null = [IO.Directory]::CreateDirectory($to)
+        Remove-Item -LiteralPath "$to/havre-copy" -Recurse -Force -ErrorAction SilentlyContinue
+        Copy-Data $source.FullName "$to/havre-copy" (Get-Acl -LiteralPath $source.FullName)
+        if ($target) { Move-Item -LiteralPath $target.FullName "$to/havre-old-$(New-Guid)" }
+        Move-Item -LiteralPath "$to/havre-copy" "$to/$($source.Name)"
+    }
+}
+
 function Edit-VitalSetting([object] $Service, [string] $Name, [string] $Value) {
-    $option = "(loose[-_])?$($Name.Replace('_', '[-_]'))"
+    $option = "(loose_)?$($Name -replace '^log_bin$', '(skip_|disable_)?$0')".Replace('_', '[-_]')
     $argument = " (`"--$option(=[^`"]*)?`"|--$option(=(`"[^`"]*`"|\S)*)?)(?=\s|$)"
     if ($Name -eq 'defaults-file') {
         Edit-Command $Service $argument ''
@@ -146,16 +186,29 @@ function Edit-VitalSetting([object] $Service, [string] $Name, [string] $Value) {
         $afterProgram = "(?<=^\s*`"?$([regex]::Escape($Service.Program))`"?)(?=\s|$)"
         return Edit-Command $Service $afterProgram " `"--$Name=$Value`""
     }
-    if ($Service.Arguments -match "^--$option(=|$)") {
-        return Edit-Command $Service $argument " `"--$Name=$Value`""
+    $server = Get-Server $Service
+    if ($Folders[$Name]) { Import-File $Service $server $Name $Value }
+    if ($Risks[$Name]) { $Value = $Risks[$Name][1] }
+    if (Test-Path -LiteralPath $server.Persisted) {
+        Edit-File $server.Persisted $Value {
+            param($Lines, $New)
+            $Lines -replace "(?<=`"$Name`"\s*:\s*\{\s*`"Value`"\s*:\s*`")[^`"]*", $New
+        }
     }
-    $server, $line = (Get-Server $Service), "$Name = `"$Value`""
+    $flag = if ($Name -eq 'log_bin') { @{ on = 'log_bin'; off = 'skip_log_bin' }[$Value] }
+    if ($Service.Arguments -match "^--$option(=|$)") {
+        return Edit-Command $Service $argument " `"--$(if ($flag) { $flag } else { "$Name=$Value" })`""
+    }
+    $line = if ($flag) { $flag } else { "$Name = `"$Value`"" }
     $file = if ($server.File) { $server.File } else { "$($Service.Folder)/../my.ini" }
     $own = if ($Service.Name -ne 'MySQL') { "|$([regex]::Escape($Service.Name))" }
     $groups = "^((mysqld|server|client-server|galera|mariadbd?)(-$($server.Version))?$own)$"
     Edit-Line $file $option $line $groups
     # The setting may be missing, or come from an included file.
-    if ((Get-Setting (Get-Server $Service) $Name) -ne $Value) { Add-Line $file "[mysqld]`r`n$line" }
+    $server = Get-Server $Service
+    $isSet = (Get-Setting $server $Name) -eq $Value
+    if ($flag) { $isSet = $server.HasLog -eq ($Value -eq 'on') }
+    if (-not $isSet) { Add-Line $file "[mysqld]`r`n$line" }
 }
 
 function Test-Data([object] $Service, [string] $Name, [string] $Place) {
@@ -164,19 +217,26 @@ function Test-Data([object] $Service, [string] $Name, [string] $Place) {
 
 # A current copy was made after the last write to the original. It has an unchanged file of the
 # system tables, and every table, neither older nor smaller, because a copied file keeps its time.
+# If a folder has changed since the server made ibtmp1 at its start, the server may have dropped or
+# rebuilt tables there.
 function Test-Older([string] $Place, [string] $Original) {
     if (-not (Test-Path -LiteralPath "$Original/mysql")) { return $false }
-    $isCopy = $false
+    $isCopy, $marker = $false, [IO.FileInfo] "$Place/ibtmp1"
     foreach ($folder in Get-ChildItem -LiteralPath $Original -Directory) {
         if ($folder.Name.StartsWith('#') -or $folder.GetDirectories('mysql')) { continue }
+        $hasChanged = $marker.Exists -and
+            [IO.Directory]::GetLastWriteTimeUtc("$Place/$($folder.Name)") -gt $marker.CreationTimeUtc
         foreach ($file in $folder.GetFiles()) {
             $copy = [IO.FileInfo] "$Place/$($folder.Name)/$($file.Name)"
             # Some file systems round times to 2 s.
             $lead = ($copy.LastWriteTimeUtc - $file.LastWriteTimeUtc).TotalSeconds
             if ($folder.Name -eq 'mysql' -and [math]::Abs($lead) -le 2) { $isCopy = $true }
             if ($file.Name -notmatch '^[^#].*\.(ibd|frm|M[AY]D)$') { continue }
-            if ($lead -lt -2 -or $copy.Length -lt $file.Length) { return $true }
             if (Test-WrittenSince $file.FullName "$Place/mysql") { return $true }
+            if ($copy.Exists -and $lead -lt -2) { return $true }
+            if (-not $hasChanged -and (-not $copy.Exists -or $copy.Length -lt $file.Length)) {
+                return $true
+            }
         }
     }
     -not $isCopy

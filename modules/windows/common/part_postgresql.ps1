@@ -74,6 +74,14 @@ function Assert-Node([object] $Service) {
     Assert-LinkReplicated "$data/pg_tblspc"
 }
 
+function Get-SettingsFile([object] $Service) {
+    $folder = Get-Option $Service '-D'
+    if (-not (Test-Path -LiteralPath "$folder/")) { return }
+    "$folder/postgresql.conf", "$folder/pg_hba.conf"
+    $data = Get-DataDirectory $Service
+    if (Test-Data $Service data_directory $data) { "$data/postgresql.auto.conf" }
+}
+
 function Get-VitalSetting([object] $Service) {
     $folder = Get-Option $Service '-D'
     Format-Setting data '-D' $folder

@@ -89,7 +89,7 @@ function Register-Place([object] $Service, [string[]] $Kinds, [switch] $HasServe
     $rows = foreach ($place in $watched) {
         $name = $place.Name
         $used = (Find-Setting $present $name).Value
-        if (-not $used -and (Test-Harm $Service $place)) {
+        if (-not $used -and (Test-Harm $Service $place $present)) {
             $lost = "$name has been removed from the settings"
         } elseif (-not $used -or $used -eq $place.Value) {
             $place

@@ -10,6 +10,7 @@
 # settings.ps1 lists the functions with which a part keeps its vital settings.
 . "$PSScriptRoot\common.ps1"
 . "$PSScriptRoot\settings.ps1"
+. "$PSScriptRoot\fallback.ps1"
 
 # The default is that of `havre application`.
 $ServiceLimitS = if ($env:SERVICE_LIMIT_S) { [int] $env:SERVICE_LIMIT_S } else { 270 }

@@ -65,7 +65,7 @@ function Save-ReplicatedSetting([object] $Service, [object[]] $Settings) {
 # Makes `module config` refuse nodes that would open different data, or listen on different ports.
 function Write-SameSetting([object] $Service) {
     if (-not (Test-Path function:Get-VitalSetting)) { return }
-    foreach ($setting in Get-VitalSetting $Service | Where-Object Kind -In data, port) {
+    foreach ($setting in Get-VitalSetting $Service | Where-Object Kind -In data, port, fixed) {
         if ($setting.Source -ne 'local') { continue }
         $value = (ConvertTo-PlainPath $setting.Value).TrimEnd('\')
         Write-Same "$($setting.Name) of $($Service.Name)" $value
@@ -81,15 +81,15 @@ function Get-PortInEffect([object] $Service, [string] $Present) {
 }
 
 # Returns whether the $Wanted setting has changed in a way that a start undoes.
-function Test-Harm([object] $Service, [object] $Wanted) {
+function Test-Harm([object] $Service, [object] $Wanted, [object[]] $Present) {
     $name, $value = $Wanted.Name, $Wanted.Value
-    $found = Find-Setting (Get-VitalSetting $Service) $name
+    $found = Find-Setting $Present $name
     if ("$($found.Value)" -eq $value -or $found.Kind -eq 'note') { return $false }
     switch ($Wanted.Kind) {
         { $_ -in 'data', 'alias' } {
             (Test-Replicated $value) -and (Test-Data $Service $name $value)
         }
-        port { $true }
+        { $_ -in 'port', 'fixed' } { $true }
         flush { $value -in '1', '3' -and $found.Value -notin '1', '3' }
         access { Test-ShutOut $Service }
     }
@@ -98,13 +98,16 @@ function Test-Harm([object] $Service, [object] $Wanted) {
 function Restore-Setting([object] $Service) {
     $remedy = "havre module config -m $env:SAFEMODULE"
     Import-OutsideData $Service
-    foreach ($wanted in @(Get-AcceptedSetting $Service) + @(Get-AddedAlias $Service)) {
-        if (-not (Test-Harm $Service $wanted)) { continue }
+    $vital = @(Get-AcceptedSetting $Service) + @(Get-AddedAlias $Service)
+    $all = @(if ($vital) { Get-VitalSetting $Service })
+    foreach ($wanted in $vital) {
+        if (-not (Test-Harm $Service $wanted $all)) { continue }
         $name, $value = $wanted.Name, $wanted.Value
-        $present = (Find-Setting (Get-VitalSetting $Service) $name).Value
+        $present = (Find-Setting $all $name).Value
         Edit-VitalSetting $Service $name $value
         $Service = Get-InstalledService $Service.Name
-        if ("$((Find-Setting (Get-VitalSetting $Service) $name).Value)" -ne $value) {
+        $all = @(Get-VitalSetting $Service)
+        if ("$((Find-Setting $all $name).Value)" -ne $value) {
             throw ("$name has changed on this node, and cannot be restored: correct it, or " +
                 "accept it with: $remedy")
         }
@@ -114,6 +117,7 @@ function Restore-Setting([object] $Service) {
             "such a change, $how")
     }
     if (-not (Test-Path -LiteralPath (Get-AcceptedFile $Service))) { return }
+    [IO.File]::Delete("$(Get-AcceptedFile $Service).served")
     Assert-Start $Service
     Register-Place $Service data, alias
     Save-ReplicatedSetting $Service @(Get-VitalSetting $Service)
@@ -138,11 +142,19 @@ function Register-Use([object] $Service) {
     if (-not $newer -or -not $Service.IsRunning) { return }
     Register-Place $Service data, alias -HasServed
     Assert-Start $Service
-    foreach ($wanted in Get-AcceptedSetting $Service | Where-Object Kind -NotIn data, alias) {
-        if (-not (Test-Harm $Service $wanted)) { continue }
-        throw "the server was started with another $($wanted.Name)"
+    $present = @(Get-VitalSetting $Service)
+    $harmed = @(Get-AcceptedSetting $Service | Where-Object Kind -NotIn data, alias |
+        Where-Object { Test-Harm $Service $_ $present })
+    if ($harmed) {
+        try { Write-Table "$accepted.served" $harmed } catch { "warning: $_" }
+        throw "the server was started with another $($harmed[0].Name)"
     }
     $null = New-Item -Force "$accepted.seen"
+}
+
+# Returns whether the server has run with a changed setting $Name since Havre last started it.
+function Test-Served([object] $Service, [string] $Name) {
+    [bool] (Find-Setting (Read-Table "$(Get-AcceptedFile $Service).served") $Name)
 }
 
 # Returns whether a server that listens on the addresses in $List can be reached at the virtual IP.

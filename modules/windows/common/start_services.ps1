@@ -11,10 +11,13 @@ try {
         if ($LASTEXITCODE -ne 0) { exit 1 }
     }
     foreach ($name in Split-List $env:SERVICES) {
-        Invoke-Part Restore-Setting (Get-InstalledService $name)
-        & "${env:SAFE}havre.exe" application start "--services=$name"
-        if ($LASTEXITCODE -ne 0) { exit 1 }
-        Invoke-Part Complete-Start (Get-InstalledService $name)
+        Invoke-StartOrFallBack $name {
+            param($Name)
+            Invoke-Part Restore-Setting (Get-InstalledService $Name)
+            & "${env:SAFE}havre.exe" application start "--services=$Name"
+            if ($LASTEXITCODE -ne 0) { throw "$Name does not start: see above, and its own log" }
+            Invoke-Part Complete-Start (Get-InstalledService $Name)
+        }
     }
 } catch {
     "$_"

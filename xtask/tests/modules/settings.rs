@@ -11,7 +11,8 @@ const ACCEPT: &str = r#". "${0%/*}/services.sh"; eval "${STUBS:-}"; look_at_serv
 /// Prepares a start, and returns the errors and then the values of the vital settings.
 fn settings_at_start(node: &CheckedNode, module: &str, variables: &[(&str, &str)]) -> String {
     let script = r#". "${0%/*}/services.sh"; eval "${STUBS:-}"; exec 2>&1; before_start
-        echo "error: $(vital_settings | cut -d ' ' -f 3- | paste -sd '|')""#;
+        echo "error: $(vital_settings | grep -vE '^fixed |_method |_engine ' | cut -d ' ' -f 3- |
+            paste -sd '|')""#;
     let output = node.refusals(module, script, variables);
     output.trim_start_matches("error: ").trim_end().replace(&node.path(""), "")
 }
@@ -65,6 +66,71 @@ fn mariadb_gets_its_data_and_its_clients_back_before_it_starts() {
         "data/new|3306|1|1|0|127.0.0.1",
         "the address was accepted, and the old place is no new decision"
     );
+}
+
+#[test]
+fn mysql_gets_its_logs_and_its_durability_back_before_it_starts() {
+    havre_harness::need::programs(&["mariadbd", "setpriv"]);
+    let node = CheckedNode::new(&[]);
+    let (conf, data, fast) = (node.path("my.cnf"), node.path("data"), node.path("fast"));
+    let mysql = r#"real=$SERVER SERVER=mysqld
+        mysqld() { case $* in *--version) echo mysqld Ver 8.0.1 ;; *) "$real" "$@" ;; esac; }"#;
+    let variables = [("MYSQL_CONF", &*conf), ("STUBS", mysql)];
+    let usual = format!("[mysqld]\ndatadir = {data}\n");
+    node.write("my.cnf", &usual);
+    node.refusals("mariadb", ACCEPT, &variables);
+
+    fs::create_dir(&fast).expect("the folder is writable");
+    for (file, text) in [("fast/ib_logfile0", "moved"), ("fast/ibdata1", "foreign")] {
+        node.write(file, text);
+    }
+    node.write("data/ibdata1", "own");
+    node.write("data/mysqld-auto.cnf", r#"{"all": {"sync_binlog": {"Value": "0", "Meta": {}}}}"#);
+    let places = format!("innodb_log_group_home_dir = {fast}\ninnodb_data_home_dir = {fast}/\n");
+    let risks = "log-bin = /var/log/binlog\ninnodb_flush_method = nosync\n";
+    node.write("my.cnf", &format!("{usual}{places}{risks}"));
+    assert_eq!(settings_at_start(&node, "mariadb", &variables), "data|3306|1|1|0|*");
+    let edited = node.read("my.cnf");
+    let mut lines = edited.lines().filter(|line| !line.starts_with('#'));
+    assert!(!lines.any(|it| it.contains("/fast") || it.contains("binlog") || it.contains("nos")));
+    assert_eq!([node.read("data/ib_logfile0"), node.read("data/ibdata1")], ["moved", "own"]);
+}
+
+#[test]
+fn only_an_edit_that_prevents_the_start_is_taken_back() {
+    havre_harness::need::programs(&["setpriv"]);
+    let node = CheckedNode::new(&[]);
+    let [main, other] = ["data/main.conf", "data/other.conf"];
+    let files = format!("{}\n{}", node.path(main), node.path(other));
+    let start = |failures: &str| {
+        let script = r#". "${0%/*}/services.sh"; stop_attempt() { :; }; echo "$FAILURES" >"$COUNT"
+            start() {
+                left=$(cat "$COUNT") && echo $((left - 1)) >"$COUNT"
+                [ "$left" -le 0 ] && ! say "$FILES" | xargs cat 2>/dev/null | grep -q typo
+            }
+            (start_or_fall_back start "$FILES"); echo "error: status $?""#;
+        let count = node.path("count");
+        let variables = [("FILES", &*files), ("FAILURES", failures), ("COUNT", &*count)];
+        node.refusals("mariadb", script, &variables).contains("status 0")
+    };
+    node.write(main, "first");
+    assert!(start("0"));
+    node.write(main, "second");
+    assert!(start("1"), "the failure has passed");
+    assert_eq!(node.read(main), "second");
+
+    node.write(main, "third");
+    node.write(other, "typo");
+    assert!(!start("99"));
+    assert_eq!([node.read(main), node.read(other)], ["third", "typo"], "no edit was the cause");
+    assert!(start("0"));
+    assert!(!Path::new(&node.path(other)).exists());
+    assert_eq!([node.read(main), node.read("data/other.conf.havre-failed")], ["third", "typo"]);
+
+    node.write(main, "typo");
+    node.write(other, "typo");
+    assert!(start("0"));
+    assert_eq!(node.read(main), "third");
 }
 
 #[test]

@@ -31,8 +31,8 @@ macro_rules! template {
     };
     ($module:literal as $role:literal, parts [$($part:literal),*]) => {
         template!($module as $role in ".ps1": "check_answer.ps1", "common.ps1", "confcheck.ps1",
-            "places.ps1", "postconfig.ps1", "prestart.ps1", "services.ps1", "settings.ps1",
-            $(concat!("part_", $part, ".ps1")),*)
+            "fallback.ps1", "places.ps1", "postconfig.ps1", "prestart.ps1", "services.ps1",
+            "settings.ps1", $(concat!("part_", $part, ".ps1")),*)
     };
     ($module:literal as $role:literal in $ending:literal: $($shared:expr),*) => {
         &[

@@ -1,0 +1,85 @@
+# shellcheck shell=sh
+# Goes back to the settings that last started, if an edit keeps the application from starting. Only
+# replicated files count, because the other node can serve after a mistake in a local one. Source
+# this file after services.sh and links.sh.
+#
+# These files lie beside the settings file NAME:
+#   .NAME.havre-good    the file at the last successful start; empty if it did not exist
+#   .NAME.havre-edit    the edited file, while the good one is tried
+#   NAME.havre-failed   the edited file, once it is known to prevent the start
+
+# A start that fails later than this has read its settings, and each attempt delays the failover.
+SETTINGS_FAILURE_S=60
+
+# Runs the commands $1 as the folder's owner for each replicated file in the list $2.
+for_settings_files() {
+    say "$2" | while IFS= read -r listed; do
+        listed=$(realpath -qm -- "$listed") || continue
+        is_replicated "$listed" || continue
+        # shellcheck disable=SC2016 # for the inner shell
+        as_owner_of "${listed%/*}/." sh -c 'file=$0 good=${0%/*}/.${0##*/}.havre-good
+            edit=${good%good}edit
+            is_good() { if [ -s "$good" ]; then cmp -s -- "$good" "$file"; else ! [ -s "$file" ]; fi; }
+            copy() { cp -pfT -- "$1" "$good.new" && sync "$good.new" && mv -fT -- "$good.new" "$2"; }
+            '"$1" "$listed" </dev/null
+    done
+}
+
+# shellcheck disable=SC2016 # for the inner shell
+{
+    KEEP_GOOD='if ! [ -s "$file" ]; then [ -e "$good" ] && is_good || : >"$good"
+        elif ! is_good; then copy "$file" "$good"; fi'
+    LIST_EDITED='! [ -e "$good" ] || is_good || printf "%s\n" "$file"'
+    TRY_GOOD='{ ! [ -e "$file" ] || mv -fT -- "$file" "$edit"; } &&
+        { ! [ -s "$good" ] || copy "$good" "$file"; }'
+    PUT_EDIT_BACK='! [ -e "$edit" ] || mv -fT -- "$edit" "$file"'
+    GIVE_EDIT_UP='! [ -e "$edit" ] || mv -fT -- "$edit" "$file.havre-failed"; sync "${file%/*}"
+        echo "warning: $file prevented the start, so the version that last started is back." \
+            "The edited file is $file.havre-failed"'
+}
+
+stop_attempt() {
+    "${0%/*}/stop_prim" PRIM PRIM restart || "${0%/*}/stop_prim" force PRIM PRIM restart
+}
+
+# Starts the application with the function $1, which may call `fail`. $2 lists its settings files.
+start_or_fall_back() {
+    for_settings_files "$PUT_EDIT_BACK" "$2"
+    began=$(seconds_since_boot)
+    if ! ("$1"); then
+        [ $(($(seconds_since_boot) - began)) -lt $SETTINGS_FAILURE_S ] || exit 1
+        edited=$(for_settings_files "$LIST_EDITED" "$2" | sort -u)
+        [ -n "$edited" ] || exit 1
+        start_without_one_edit "$1" ||
+            { [ "$(say "$edited" | wc -l)" -gt 1 ] && start_without_edits "$1" "$edited"; } || exit 1
+    fi
+    for_settings_files "$KEEP_GOOD" "$2"
+    return 0
+}
+
+start_without_one_edit() {
+    say "$edited" | {
+        while IFS= read -r suspect; do
+            ! start_without_edits "$1" "$suspect" </dev/null || exit 0
+        done
+        exit 1
+    }
+}
+
+# Starts with the good versions of the files $2. If that works, the edits get a second chance,
+# because another cause of the failure may have ended meanwhile.
+start_without_edits() {
+    say "trying the last good version of: $2"
+    stop_attempt
+    for_settings_files "$TRY_GOOD" "$2"
+    ("$1") && stop_attempt
+    set -- "$1" "$2" $?
+    for_settings_files "$PUT_EDIT_BACK" "$2"
+    [ "$3" = 0 ] || return 1
+    ! ("$1") || return 0
+    stop_attempt
+    for_settings_files "$TRY_GOOD" "$2"
+    ("$1") || { for_settings_files "$PUT_EDIT_BACK" "$2"; return 1; }
+    for_settings_files "$GIVE_EDIT_UP" "$2"
+    return 0
+}
