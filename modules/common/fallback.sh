@@ -5,7 +5,7 @@
 #
 # These files lie beside the settings file NAME:
 #   .NAME.havre-good    the file at the last successful start; empty if it did not exist
-#   .NAME.havre-edit    the edited file, while the good one is tried
+#   .NAME.havre-edit    the edited file, while the good one is tried; empty if it was deleted
 #   NAME.havre-failed   the edited file, once it is known to prevent the start
 
 # A start that fails later than this has read its settings, and each attempt delays the failover.
@@ -29,11 +29,14 @@ for_settings_files() {
 {
     KEEP_GOOD='if ! [ -s "$file" ]; then [ -e "$good" ] && is_good || : >"$good"
         elif ! is_good; then copy "$file" "$good"; fi'
-    LIST_EDITED='! [ -e "$good" ] || is_good || printf "%s\n" "$file"'
-    TRY_GOOD='{ ! [ -e "$file" ] || mv -fT -- "$file" "$edit"; } &&
+    LIST_GOOD='! [ -e "$good" ] || echo "$good"'
+    LIST_EDITED='is_good || printf "%s\n" "$file"'
+    TRY_GOOD='if [ -e "$file" ]; then mv -fT -- "$file" "$edit"; else : >"$edit"; fi &&
         { ! [ -s "$good" ] || copy "$good" "$file"; }'
-    PUT_EDIT_BACK='! [ -e "$edit" ] || mv -fT -- "$edit" "$file"'
-    GIVE_EDIT_UP='! [ -e "$edit" ] || mv -fT -- "$edit" "$file.havre-failed"; sync "${file%/*}"
+    PUT_EDIT_BACK='if [ -s "$edit" ]; then mv -fT -- "$edit" "$file"
+        elif [ -e "$edit" ]; then rm -f -- "$file" "$edit"; fi'
+    GIVE_EDIT_UP='[ -e "$edit" ] && mv -fT -- "$edit" "$file.havre-failed" || exit
+        sync "${file%/*}"
         echo "warning: $file prevented the start, so the version that last started is back." \
             "The edited file is $file.havre-failed"'
 }
@@ -49,37 +52,34 @@ start_or_fall_back() {
     if ! ("$1"); then
         [ $(($(seconds_since_boot) - began)) -lt $SETTINGS_FAILURE_S ] || exit 1
         edited=$(for_settings_files "$LIST_EDITED" "$2" | sort -u)
-        [ -n "$edited" ] || exit 1
-        start_without_one_edit "$1" ||
-            { [ "$(say "$edited" | wc -l)" -gt 1 ] && start_without_edits "$1" "$edited"; } || exit 1
+        [ -n "$edited" ] && [ -n "$(for_settings_files "$LIST_GOOD" "$2")" ] || exit 1
+        if ! start_without_edits "$1" "$edited"; then
+            for_settings_files "$PUT_EDIT_BACK" "$edited"
+            exit 1
+        fi
+        for_settings_files "$GIVE_EDIT_UP" "$edited"
     fi
     for_settings_files "$KEEP_GOOD" "$2"
     return 0
 }
 
-start_without_one_edit() {
-    say "$edited" | {
-        while IFS= read -r suspect; do
-            ! start_without_edits "$1" "$suspect" </dev/null || exit 0
-        done
-        exit 1
-    }
-}
-
-# Starts with the good versions of the files $2. If that works, the edits get a second chance,
-# because another cause of the failure may have ended meanwhile.
+# Starts with the good versions of the files $2. If that works, each edit gets a second chance,
+# because another file or a cause that has ended meanwhile may be to blame.
 start_without_edits() {
     say "trying the last good version of: $2"
     stop_attempt
     for_settings_files "$TRY_GOOD" "$2"
-    ("$1") && stop_attempt
-    set -- "$1" "$2" $?
-    for_settings_files "$PUT_EDIT_BACK" "$2"
-    [ "$3" = 0 ] || return 1
-    ! ("$1") || return 0
-    stop_attempt
-    for_settings_files "$TRY_GOOD" "$2"
-    ("$1") || { for_settings_files "$PUT_EDIT_BACK" "$2"; return 1; }
-    for_settings_files "$GIVE_EDIT_UP" "$2"
-    return 0
+    ("$1") || return
+    say "$2" | {
+        while IFS= read -r suspect; do
+            runs=yes
+            stop_attempt </dev/null
+            for_settings_files "$PUT_EDIT_BACK" "$suspect"
+            ("$1") </dev/null && continue
+            runs=no
+            stop_attempt </dev/null
+            for_settings_files "$TRY_GOOD" "$suspect"
+        done
+        [ "$runs" = yes ] || ("$1") </dev/null
+    }
 }

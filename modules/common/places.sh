@@ -8,6 +8,7 @@
 #   note :node NAME            the node that has served last
 #   data NAME PLACE            the setting NAME was last in effect with this value
 #   note outside:NAME PLACE    the running server has switched to this unreplicated file
+#   note used:NAME PLACE       where MariaDB has last kept the files of an option
 #   note added:NAME PLACE      a place that `module config` has not seen; empty after its removal
 
 # This node's copy of the record, as it has last changed it.

@@ -232,7 +232,7 @@ idle_gate() {
     :
 }
 
-# A module for a specific application overrides the next seven functions in its application.sh.
+# A module for a specific application overrides the next eight functions in its application.sh.
 
 # Runs before the services start, when this node has the virtual IP and the data. May call `fail`.
 before_start() {
@@ -242,6 +242,11 @@ before_start() {
 # Prints the files from which the application reads its settings (see fallback.sh).
 settings_files() {
     :
+}
+
+# Runs after a failed start. Succeeds if it has corrected the settings.
+repair_settings() {
+    false
 }
 
 # Succeeds if before_start has work left that needs an orderly stop first.

@@ -153,29 +153,35 @@ set_in_files() {
     unset LINE
 }
 
-# Fails if the file $1 stays as it is.
-edit_file() {
+# Replaces the file $1 with the output of the awk program $2, unless that fails.
+rewrite_file() {
     # shellcheck disable=SC2016 # for the inner shell
-    as_owner_of "$1" env NAME="$edited_name" HOW="$2" WANTED="${SETTING_GROUPS:-}" \
-        FIRST="${FIRST_GROUP:-}" sh -c '
-            file=$(realpath -- "$1") && text=$(awk "$2" "$file") || exit
-            if cp -a -- "$file" "$file.havre" 2>/dev/null; then
-                printf "%s\n" "$text" >"$file.havre" && sync "$file.havre" &&
-                    mv -- "$file.havre" "$file"
-            else
-                # The directory belongs to another user. The new text is longer than the old one.
-                printf "%s\n" "$text" 1<>"$file" && sync "$file"
-            fi' sh "$1" '
-            function plain(name) {
-                name = tolower(name); gsub(/-/, "_", name); sub(/^loose_/, "", name)
-                return name
-            }
-            function put() { if (ENVIRON["LINE"] != "") print ENVIRON["LINE"]; changed = 1 }
-            BEGIN { if (ENVIRON["HOW"] == "prepend") { printf "%s", ENVIRON["FIRST"]; put() } }
-            /^[ \t]*\[/ { is_foreign = tolower($1) !~ ENVIRON["WANTED"] }
-            { name = $1; sub(/=.*/, "", name) }
-            is_foreign || plain(name) != plain(ENVIRON["NAME"]) { print; next }
-            { print "# Replaced by Havre: " $0; put() }
-            /^[^#]*[{][ \t]*(#.*)?$/ && ENVIRON["KEEPS_BRACES"] { print "{" }
-            END { exit !changed }'
+    as_owner_of "$1" sh -c '
+        file=$(realpath -- "$1") && text=$(awk "$2" "$file") || exit
+        if cp -a -- "$file" "$file.havre" 2>/dev/null; then
+            printf "%s\n" "$text" >"$file.havre" && sync "$file.havre" &&
+                mv -- "$file.havre" "$file"
+        else
+            # The directory belongs to another user. The new text is longer than the old one.
+            printf "%s\n" "$text" 1<>"$file" && sync "$file"
+        fi' sh "$1" "$2"
 }
+
+# Fails if the file $1 stays as it is.
+edit_file() (
+    export NAME="$edited_name" HOW="$2" WANTED="${SETTING_GROUPS:-}" FIRST="${FIRST_GROUP:-}"
+    # shellcheck disable=SC2016 # for awk
+    rewrite_file "$1" '
+        function plain(name) {
+            name = tolower(name); gsub(/-/, "_", name); sub(/^loose_/, "", name)
+            return name
+        }
+        function put() { if (ENVIRON["LINE"] != "") print ENVIRON["LINE"]; changed = 1 }
+        BEGIN { if (ENVIRON["HOW"] == "prepend") { printf "%s", ENVIRON["FIRST"]; put() } }
+        /^[ \t]*\[/ { is_foreign = tolower($1) !~ ENVIRON["WANTED"] }
+        { name = $1; sub(/=.*/, "", name) }
+        is_foreign || plain(name) != plain(ENVIRON["NAME"]) { print; next }
+        { print "# Replaced by Havre: " $0; put() }
+        /^[^#]*[{][ \t]*(#.*)?$/ && ENVIRON["KEEPS_BRACES"] { print "{" }
+        END { exit !changed }'
+)

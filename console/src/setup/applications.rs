@@ -125,7 +125,7 @@ const ON_LINUX: &[KnownApplication] = &[
         title: |_| "MariaDB, MySQL".to_owned(),
         about: words::about_database,
         mode: ServiceMode::Mirror,
-        template: template!(database "mariadb", "tables.sh"),
+        template: template!(database "mariadb", "folders.sh", "tables.sh"),
         questions: &[ADDRESS, SERVICES, (DIRECTORY, AnswerKind::Folder, "/var/lib/mysql")],
         adapt: |text, _| text,
         find: || first_service(&["mariadb", "mysql", "mysqld"]),

@@ -111,21 +111,51 @@ Remove-Item $data/moved/shop/sales.ibd
 Restart-Server "datadir=$data/moved"
 Expect passes mariadb/check_answer ''
 
+# The checkpoints tell an old copy from a current one whose folder is older than the last write.
+function Set-Checkpoint([string] $Folder, [byte] $Lsn) {
+    $log = [Text.Encoding]::ASCII.GetBytes('Phys') + [byte[]]::new(4099) + $Lsn
+    [IO.File]::WriteAllBytes("$Folder/ib_logfile0", $log)
+}
+Remove-Item $data/moved/ibtmp1
+Set-Checkpoint $data/moved 7
+Copy-Item -Recurse $data/moved $data/twice
+(Get-Item $data/twice/mysql).CreationTime = '2020-01-01'
+foreach ($round in @(6, 'fails', '*no current copy*'), @(7, 'passes', '')) {
+    Set-Checkpoint $data/twice $round[0]
+    Restart-Server "datadir=$data/twice"
+    Expect $round[1] mariadb/check_answer $round[2]
+}
+Restart-Server "datadir=$data/moved"
+Expect passes mariadb/check_answer ''
+
 # The server has used a log that is not replicated, and settings without durability.
 Set-Content $data/moved/ib_logfile0 old
 (Get-Item $data/moved/ib_logfile0).LastWriteTime = '2020-01-01'
 $null = New-Item -Force fast/ib_logfile0 -Value new
 $persisted = '{"server":{"innodb_flush_log_at_trx_commit":{"Value":"2","Metadata":{}}}}'
-foreach ($log in 'old', 'new') {
-    Set-Content $data/moved/mysqld-auto.cnf $persisted
-    Restart-Server "datadir=$data/moved", "innodb_log_group_home_dir=$PWD/fast", 'skip-log-bin',
-        'innodb_flush_method=nosync'
-    if ($log -eq 'new') { Expect fails mariadb/check_answer '*another innodb_log_group_home_dir' }
-    $global:Processes = @()
-    Expect passes mariadb/start_prim '*home_dir had*log_bin had*method had*trx_commit had*start*'
-    Expect-Line $data/moved/ib_logfile0 $log
-    Expect-Line $data/moved/mysqld-auto.cnf $persisted.Replace('2', '1')
-}
+Set-Content $data/moved/mysqld-auto.cnf $persisted
+Restart-Server "datadir=$data/moved", "innodb_log_group_home_dir=$PWD/fast", 'skip-log-bin',
+    'innodb_flush_method=nosync'
+Expect fails mariadb/check_answer '*another innodb_log_group_home_dir'
+$global:Processes = @()
+Expect passes mariadb/start_prim '*home_dir had*log_bin had*method had*trx_commit had*start*'
+Expect-Line $data/moved/ib_logfile0 new
+Expect-Line $data/moved/mysqld-auto.cnf $persisted.Replace('2', '1')
+# An accepted folder gets the current log, although it has a stale one.
+(New-Item -Force $data/logs/ib_logfile0 -Value stale).LastWriteTime = '2020-01-01'
+Set-Content $ini '[mysqld]', "datadir=$data/moved", "innodb_log_group_home_dir=$data/logs"
+Expect passes mariadb/postconfig ''
+Expect passes mariadb/start_prim 'start MySQL80'
+Expect-Line $data/logs/ib_logfile0 new
+
+# A recovery needs the binary log that was in use, although its end has been accepted.
+$null = New-Item $data/moved/ibtmp1
+Add-Content $ini 'skip-log-bin'
+Expect passes mariadb/postconfig ''
+Expect passes mariadb/start_prim 'start MySQL80'
+Expect-Line $ini '*logs|log_bin*'
+Remove-Item $data/moved/ibtmp1
+Expect passes mariadb/start_prim '*log_bin had changed*'
 
 # An edit that prevents the start is taken back, but not one that a passing failure has met.
 Add-Content $ini 'tuned=1'
@@ -247,6 +277,10 @@ foreach ($copy in @('a', '4'), @('b', '6'), @('a', '5')) {
     Expect passes postgresql/start_prim "${imported}warning: data_directory had changed*"
 }
 Expect-Line $env:DIRECTORIES/postgresql.conf "*data_directory = '$env:DIRECTORIES/imported-*'"
+
+# A missing postgresql.conf is not replaced by one that only names the data.
+Remove-Item $env:DIRECTORIES/postgresql.conf
+Expect passes postgresql/start_prim '*postgresql.conf prevented the start*'
 
 # SQL Server
 $env:SERVICES, $env:DIRECTORIES, $Sql.Fault = 'MSSQLSERVER', "$PWD/sql", 0

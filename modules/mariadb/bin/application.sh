@@ -8,6 +8,8 @@
 . "${0%/*}/settings.sh"
 # shellcheck source=/dev/null
 . "${0%/*}/tables.sh"
+# shellcheck source=/dev/null
+. "${0%/*}/folders.sh"
 
 keep_installed mariadb mysql mysqld
 
@@ -80,26 +82,16 @@ unless_unsafe() {
     say "flush $1 $(setting "$1" | grep -ixE "$2" || say 1)"
 }
 
-# Prints the files that the server keeps in the folder of the option $1.
-files_of() {
-    case $1 in
-        innodb_data_home_dir) say 'ibdata*' ;;
-        innodb_log_group_home_dir) say 'ib_logfile* #innodb_redo' ;;
-        innodb_undo_directory) say 'undo*' ;;
-        aria_log_dir_path) say 'aria_log*' ;;
-    esac
-}
-
 # Without a binary log, sync_binlog counts as 1.
 vital_settings() {
     case $PRODUCT in MariaDB) usual=0 ;; *) usual=1 ;; esac
     period=1
     ! has_binary_log || period=$(setting sync_binlog $usual)
     say "data datadir ${DATA%/}"
-    for place in innodb_data_home_dir innodb_log_group_home_dir innodb_undo_directory \
-        aria_log_dir_path; do
-        say "fixed $place $(setting $place . | sed 's,\(.\)/*$,\1,')"
+    for place in $FOLDER_OPTIONS; do
+        say "fixed $place $(setting "$place" . | sed 's,\(.\)/*$,\1,')"
     done
+    say "fixed innodb_data_file_path $(setting innodb_data_file_path ibdata1:12M:autoextend)"
     say "fixed log_bin $(binary_log)"
     unless_unsafe innodb_flush_method 'nosync|littlesync'
     unless_unsafe default_storage_engine 'myisam|memory|heap'
@@ -143,6 +135,12 @@ change_setting() {
     case $1:$2 in
         innodb_flush_method:*) set -- "$1" fsync ;;
         default_storage_engine:*) set -- "$1" InnoDB ;;
+        innodb_data_file_path:*)
+            system_files | while IFS= read -r moved; do
+                fetch_files innodb_data_home_dir "${moved%/*}" "$(accepted innodb_data_home_dir)" \
+                    missing
+            done || exit 1
+            ;;
         log_bin:*)
             case $2 in off) line=skip_log_bin ;; on) line=log_bin ;; *) line="$1 = \"$2\"" ;; esac
             last=$(say "$OPTIONS" | grep -oE '^(skip_|disable_)?log_bin=' | tail -n 1)
@@ -150,7 +148,7 @@ change_setting() {
             return
             ;;
     esac
-    [ -z "$(files_of "$1")" ] || fetch_files "$1" "$2"
+    [ -z "$(files_of "$1")" ] || fetch_files "$1" "$(setting "$1" .)" "$2" missing
     set_option "$1" "$1 = \"$2\""
     persisted_options | grep -q "^$1=" || return 0
     # shellcheck disable=SC2016 # for the inner shell
@@ -171,21 +169,6 @@ set_option() (
     set_in_files "${1:-log_bin}" "$2" $(unset IFS; all_option_files)
 )
 
-# Copies the files from the folder that the option $1 names now into the accepted folder $2, if they
-# were moved away from there. The gate has kept the server from using them.
-fetch_files() {
-    # shellcheck disable=SC2016 # for the inner shell
-    as_owner_of "$DATA/." sh -c 'cd -- "$0" || exit
-        for pattern in $1; do for source in "$2"/$pattern; do
-            target=$3/${source##*/}
-            [ -e "$source" ] && ! [ -e "$target" ] || continue
-            mkdir -p -- "$3" && rm -rf -- "$3/.havre-copy" && cp -RLp -- "$source" "$3/.havre-copy" &&
-                find "$3/.havre-copy" -exec sync {} + && mv -T -- "$3/.havre-copy" "$target" &&
-                sync "$3" || exit
-        done; done' "$DATA" "$(files_of "$1")" "$(setting "$1" .)" "$2" ||
-        fail "the files in $1 cannot be copied back to $2: make room"
-}
-
 while_running() {
     send_record
     [ -e "$ACCEPTED" ] || return 0
@@ -195,7 +178,7 @@ while_running() {
 }
 
 # Undoes a SET GLOBAL that gives up durability. That needs root's login without a password, which
-# MariaDB has by default, or the password in /root/.my.cnf.
+# MariaDB has by default, or the password in root's .my.cnf.
 restore_durability() {
     socket=$(setting socket)
     for name in $(ask "select concat_ws(' ',
@@ -208,12 +191,15 @@ restore_durability() {
 }
 
 ask() {
-    HOME=/root ANSWER_LIMIT_S=2 in_time "$CLIENT" --host=localhost --protocol=socket \
+    HOME=~root ANSWER_LIMIT_S=2 in_time "$CLIENT" --host=localhost --protocol=socket \
         ${socket:+"--socket=$socket"} --batch --skip-column-names --execute="$1" 2>/dev/null
 }
 
 needs_second_start() {
-    [ -e "$ACCEPTED" ] && [ -n "$(outside_tables "$(accepted datadir)")" ]
+    [ -e "$ACCEPTED" ] && look_at_server || return
+    refill_recovered_links
+    [ -n "$(outside_tables "${DATA%/}")" ] ||
+        [ "$(in_effect log_bin "$(binary_log)")" != "$(binary_log)" ]
 }
 
 # Checks the data again, because the other node may have been upgraded since confcheck ran.
@@ -227,6 +213,8 @@ before_start() {
         case $entry in */ibdata* | */ib_logfile*) ;; *) [ -d "$entry" ] || continue ;; esac
         reclaim_links "$entry"
     done
+    keep_log_for_recovery
+    follow_folders
     reclaim_tables
     note_places
     objection=$(objection_to_data)

@@ -31,6 +31,20 @@ refill_link_files() {
     done
 }
 
+# The link file of a new table can even be missing. The recovery has then opened the table at the
+# place that the redo log names, but the next start would not find it.
+refill_recovered_links() {
+    [ "$PRODUCT" = MariaDB ] || return 0
+    find "/proc/$(unit_property MainPID "$(in_order | head -n 1)")/fd" -lname '*.ibd' \
+        ! -lname "$(realpath -- "$DATA")/*" -printf '%l\n' 2>/dev/null |
+        while IFS= read -r opened; do
+            table=${opened#"${opened%/*/*}"/}
+            link=${DATA%/}/${table%.ibd}.isl
+            [ -s "$link" ] || ! [ -d "${link%/*}" ] || [ -e "$DATA/$table" ] ||
+                printf %s "$opened" | as_owner_of "$DATA/." sh -c "$DURABLE_WRITE" "$link"
+        done
+}
+
 # Prints where the InnoDB table with the link file $1 is. A path may be relative to the data
 # directory, and TABLE_LINKS exists only on nodes that have served.
 table_place() (

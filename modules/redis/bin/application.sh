@@ -46,8 +46,26 @@ look_at_server() {
     DATA=$(setting dir /)
 }
 
-settings_files() {
-    ! look_at_server 2>/dev/null || say "$REDIS_CONF"
+# Turns the lines that the server rejects into comments. An older file is no choice here, because a
+# lower maxmemory would evict keys. The last argument makes the server exit after reading the file.
+repair_settings() {
+    look_at_server 2>/dev/null && is_replicated "$REDIS_CONF" || return
+    is_repaired=no
+    for _ in 1 2 3 4 5 6 7 8; do
+        wrong=$(as_owner_of "${REDIS_CONF%/*}/." timeout -k 1 "$ANSWER_LIMIT_S" "$SERVER" \
+            "$REDIS_CONF" --port end-of-file 2>&1 | sed -n "s/^>>> '\(.*\)'\$/\1/p")
+        # shellcheck disable=SC2016 # for awk
+        if [ -z "$wrong" ] || ! (export WRONG="$wrong" && rewrite_file "$REDIS_CONF" '
+            { line = $0; gsub(/^[ \t]+|[ \t\r]+$/, "", line) }
+            line == ENVIRON["WRONG"] { printf "# Rejected by the server: "; changed = 1 }
+            { print }
+            END { exit !changed }'); then
+            break
+        fi
+        say "warning: a line of $REDIS_CONF prevented the start, and is now a comment"
+        is_repaired=yes
+    done
+    [ "$is_repaired" = yes ]
 }
 
 vital_settings() {

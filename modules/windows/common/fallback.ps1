@@ -14,8 +14,7 @@ function Read-Text([string] $Path) {
 }
 
 function Test-Edited([string] $File) {
-    $good = Get-Sibling $File good
-    [IO.File]::Exists($good) -and (Read-Text $good) -ne (Read-Text $File)
+    (Read-Text (Get-Sibling $File good)) -ne (Read-Text $File)
 }
 
 # Copies a file durably. A new target gets the permissions of the source, which may hold passwords.
@@ -37,16 +36,23 @@ function Save-GoodSetting([string] $File) {
 function Use-GoodSetting([string[]] $Files) {
     foreach ($file in $Files) {
         $good, $edit = (Get-Sibling $file good), (Get-Sibling $file edit)
-        if ([IO.File]::Exists($file)) { Move-Item -LiteralPath $file $edit -Force }
+        if ([IO.File]::Exists($file)) {
+            Move-Item -LiteralPath $file $edit -Force
+        } else {
+            Write-File $edit @()
+        }
         if (Read-Text $good) { Copy-Setting $good $file }
     }
 }
 
-# Gives each edited file its name again, followed by $Ending.
-function Move-Edit([string[]] $Files, [string] $Ending) {
+function Restore-Edit([string[]] $Files) {
     foreach ($file in $Files) {
         $edit = Get-Sibling $file edit
-        if ([IO.File]::Exists($edit)) { Move-Item -LiteralPath $edit "$file$Ending" -Force }
+        if (Read-Text $edit) {
+            Move-Item -LiteralPath $edit $file -Force
+        } elseif ([IO.File]::Exists($edit)) {
+            $file, $edit | ForEach-Object { [IO.File]::Delete($_) }
+        }
     }
 }
 
@@ -67,40 +73,51 @@ function Invoke-Attempt([string] $Name, [scriptblock] $Start) {
 function Invoke-StartOrFallBack([string] $Name, [scriptblock] $Start) {
     $files = @(Invoke-Part Get-SettingsFile (Get-InstalledService $Name) |
         Where-Object { Test-Replicated $_ })
-    Move-Edit $files
+    Restore-Edit $files
     $clock = [Diagnostics.Stopwatch]::StartNew()
     try {
         & $Start $Name
     } catch {
         $edited = @($files | Where-Object { Test-Edited $_ })
-        if (-not $edited -or $clock.Elapsed.TotalSeconds -ge $SettingsFailureS) { throw }
-        "warning: $_"
-        $choices = if ($edited.Count -gt 1) { $edited + , $edited } else { $edited }
-        foreach ($suspects in $choices) {
-            Invoke-StartWithoutEdit $Name $Start $suspects
-            if ($script:HasStarted) { break }
+        $isKnown = $files | Where-Object { [IO.File]::Exists((Get-Sibling $_ good)) }
+        if (-not ($edited -and $isKnown) -or $clock.Elapsed.TotalSeconds -ge $SettingsFailureS) {
+            throw
         }
-        if (-not $script:HasStarted) { throw }
+        "warning: $_"
+        Invoke-StartWithoutEdit $Name $Start $edited
+        if (-not $script:HasStarted) {
+            Restore-Edit $edited
+            throw
+        }
+        foreach ($file in $edited | Where-Object { [IO.File]::Exists((Get-Sibling $_ edit)) }) {
+            Move-Item -LiteralPath (Get-Sibling $file edit) "$file.havre-failed" -Force
+            ("warning: $file prevented the start, so the version that last started is back. The " +
+                "edited file is $file.havre-failed")
+        }
     }
     $files | ForEach-Object { Save-GoodSetting $_ }
 }
 
-# Starts with the good versions of the $Files. If that works, the edits get a second chance, because
-# another cause of the failure may have ended meanwhile.
+# Starts with the good versions of the $Files. If that works, each edit gets a second chance, because
+# another file or a cause that has ended meanwhile may be to blame.
 function Invoke-StartWithoutEdit([string] $Name, [scriptblock] $Start, [string[]] $Files) {
     "trying the last good version of: $Files"
     Use-GoodSetting $Files
     Invoke-Attempt $Name $Start
-    Move-Edit $Files
     if (-not $script:HasStarted) { return }
-    Invoke-Attempt $Name $Start
-    if ($script:HasStarted) { return }
-    Use-GoodSetting $Files
-    Invoke-Attempt $Name $Start
-    if (-not $script:HasStarted) { return Move-Edit $Files }
-    Move-Edit $Files .havre-failed
-    foreach ($file in $Files) {
-        ("warning: $file prevented the start, so the version that last started is back. The " +
-            "edited file is $file.havre-failed")
+    foreach ($suspect in $Files) {
+        Restore-Edit $suspect
+        Invoke-Attempt $Name $Start
+        if (-not $script:HasStarted) { Use-GoodSetting $suspect }
     }
+    if (-not $script:HasStarted) { Invoke-Attempt $Name $Start }
+}
+
+# Notes the files with which somebody else has started the server at the time $Start.
+function Save-StartedSetting([object] $Service, [datetime] $Start) {
+    if (-not (Test-Path function:Get-SettingsFile)) { return }
+    Get-SettingsFile $Service |
+        Where-Object { (Test-Replicated $_) -and [IO.File]::Exists($_) } |
+        Where-Object { [IO.File]::GetLastWriteTime($_) -lt $Start } |
+        ForEach-Object { Save-GoodSetting $_ }
 }

@@ -1,10 +1,6 @@
 # MariaDB or MySQL. See services.ps1.
 $Title, $Pattern = 'MariaDB or MySQL', '^(mysqld|mariadbd)\.exe$'
-# The files that the server keeps in the folder of each option.
-$Folders = [ordered] @{
-    innodb_data_home_dir = '^ibdata'; innodb_log_group_home_dir = '^(ib_logfile|#innodb_redo$)'
-    innodb_undo_directory = '^undo'; aria_log_dir_path = '^aria_log'
-}
+. "$PSScriptRoot\mariadb_files.ps1"
 # Each option's values that skip the flush, and a value that does not.
 $Risks = [ordered] @{
     innodb_flush_method = '^(nosync|littlesync)$', 'unbuffered'
@@ -76,6 +72,9 @@ function Assert-Place([hashtable] $Server, [string] $Data) {
     $links = Get-ChildItem -LiteralPath $Data -Filter *.isl -Recurse -ErrorAction SilentlyContinue
     foreach ($link in $links) {
         Assert-Replicated 'a table made with DATA DIRECTORY' "$(Read-File $link.FullName)"
+    }
+    foreach ($link in Get-ChildItem -LiteralPath $Data -Filter *.sym -ErrorAction SilentlyContinue) {
+        Assert-Replicated "the database of $($link.Name)" "$(Read-File $link.FullName)"
     }
     if ($Server.HasLog -and (Get-Setting $Server log_bin) -eq 'on' -and
         -not "$(Get-Setting $Server log_basename)$(Get-Setting $Server pid_file)") {
@@ -159,24 +158,6 @@ function Get-SettingsFile([object] $Service) {
     if ($data -and (Test-Path -LiteralPath $data)) { "$data/mysqld-auto.cnf" }
 }
 
-# Copies the files from the folder that the option $Name names now into the accepted $Folder, if
-# they were moved away from there, or if the server has used them since.
-function Import-File([object] $Service, [hashtable] $Server, [string] $Name, [string] $Folder) {
-    $data = Get-DataDirectory $Service $Server
-    $from, $to = (Get-Setting $Server $Name '.'), $Folder | ForEach-Object { Join-Relative $data $_ }
-    foreach ($source in Get-ChildItem -LiteralPath $from -ErrorAction SilentlyContinue) {
-        $target = Get-Item -LiteralPath "$to/$($source.Name)" -ErrorAction SilentlyContinue
-        if ($source.Name -notmatch $Folders[$Name]) { continue }
-        $isNewer = $source.LastWriteTimeUtc -gt $target.LastWriteTimeUtc
-        if ($target -and -not ($isNewer -and (Test-Served $Service $Name))) { continue }
-        $null = [IO.Directory]::CreateDirectory($to)
-        Remove-Item -LiteralPath "$to/havre-copy" -Recurse -Force -ErrorAction SilentlyContinue
-        Copy-Data $source.FullName "$to/havre-copy" (Get-Acl -LiteralPath $source.FullName)
-        if ($target) { Move-Item -LiteralPath $target.FullName "$to/havre-old-$(New-Guid)" }
-        Move-Item -LiteralPath "$to/havre-copy" "$to/$($source.Name)"
-    }
-}
-
 function Edit-VitalSetting([object] $Service, [string] $Name, [string] $Value) {
     $option = "(loose_)?$($Name -replace '^log_bin$', '(skip_|disable_)?$0')".Replace('_', '[-_]')
     $argument = " (`"--$option(=[^`"]*)?`"|--$option(=(`"[^`"]*`"|\S)*)?)(?=\s|$)"
@@ -187,7 +168,11 @@ function Edit-VitalSetting([object] $Service, [string] $Name, [string] $Value) {
         return Edit-Command $Service $afterProgram " `"--$Name=$Value`""
     }
     $server = Get-Server $Service
-    if ($Folders[$Name]) { Import-File $Service $server $Name $Value }
+    if ($server.IsAbsent) { throw "$($server.File) is missing" }
+    if ($Folders[$Name]) {
+        $data = Get-DataDirectory $Service $server
+        Import-File $data $Name (Get-Setting $server $Name '.') $Value -MayHaveCrashed
+    }
     if ($Risks[$Name]) { $Value = $Risks[$Name][1] }
     if (Test-Path -LiteralPath $server.Persisted) {
         Edit-File $server.Persisted $Value {
@@ -213,33 +198,6 @@ function Edit-VitalSetting([object] $Service, [string] $Name, [string] $Value) {
 
 function Test-Data([object] $Service, [string] $Name, [string] $Place) {
     Test-Path -LiteralPath $(if ($Name -eq 'datadir') { "$Place/mysql" } else { $Place })
-}
-
-# A current copy was made after the last write to the original. It has an unchanged file of the
-# system tables, and every table, neither older nor smaller, because a copied file keeps its time.
-# If a folder has changed since the server made ibtmp1 at its start, the server may have dropped or
-# rebuilt tables there.
-function Test-Older([string] $Place, [string] $Original) {
-    if (-not (Test-Path -LiteralPath "$Original/mysql")) { return $false }
-    $isCopy, $marker = $false, [IO.FileInfo] "$Place/ibtmp1"
-    foreach ($folder in Get-ChildItem -LiteralPath $Original -Directory) {
-        if ($folder.Name.StartsWith('#') -or $folder.GetDirectories('mysql')) { continue }
-        $hasChanged = $marker.Exists -and
-            [IO.Directory]::GetLastWriteTimeUtc("$Place/$($folder.Name)") -gt $marker.CreationTimeUtc
-        foreach ($file in $folder.GetFiles()) {
-            $copy = [IO.FileInfo] "$Place/$($folder.Name)/$($file.Name)"
-            # Some file systems round times to 2 s.
-            $lead = ($copy.LastWriteTimeUtc - $file.LastWriteTimeUtc).TotalSeconds
-            if ($folder.Name -eq 'mysql' -and [math]::Abs($lead) -le 2) { $isCopy = $true }
-            if ($file.Name -notmatch '^[^#].*\.(ibd|frm|M[AY]D)$') { continue }
-            if (Test-WrittenSince $file.FullName "$Place/mysql") { return $true }
-            if ($copy.Exists -and $lead -lt -2) { return $true }
-            if (-not $hasChanged -and (-not $copy.Exists -or $copy.Length -lt $file.Length)) {
-                return $true
-            }
-        }
-    }
-    -not $isCopy
 }
 
 function Test-Importable([string] $Name) { $Name -eq 'datadir' }

@@ -78,6 +78,8 @@ function Get-SettingsFile([object] $Service) {
     $folder = Get-Option $Service '-D'
     if (-not (Test-Path -LiteralPath "$folder/")) { return }
     "$folder/postgresql.conf", "$folder/pg_hba.conf"
+    Get-ChildItem -LiteralPath "$folder/conf.d" -ErrorAction SilentlyContinue |
+        Where-Object Name -Like *.conf | ForEach-Object FullName
     $data = Get-DataDirectory $Service
     if (Test-Data $Service data_directory $data) { "$data/postgresql.auto.conf" }
 }
@@ -95,7 +97,9 @@ function Get-VitalSetting([object] $Service) {
 function Edit-VitalSetting([object] $Service, [string] $Name, [string] $Value) {
     if ($Name -eq '-D') { return Edit-Command $Service ' -D ("[^"]*"|\S+)' " -D `"$Value`"" }
     if ($Name -eq 'data_directory') {
-        return Add-Line "$(Get-Option $Service '-D')/postgresql.conf" "$Name = '$Value'"
+        $file = "$(Get-Option $Service '-D')/postgresql.conf"
+        if (-not (Test-Path -LiteralPath $file)) { throw "$file is missing" }
+        return Add-Line $file "$Name = '$Value'"
     }
     # The command's options override every file.
     $options = "$(Get-Option $Service '-o') -c $Name=on".Trim()

@@ -117,15 +117,18 @@ function Restore-Setting([object] $Service) {
             "such a change, $how")
     }
     if (-not (Test-Path -LiteralPath (Get-AcceptedFile $Service))) { return }
-    [IO.File]::Delete("$(Get-AcceptedFile $Service).served")
     Assert-Start $Service
     Register-Place $Service data, alias
     Save-ReplicatedSetting $Service @(Get-VitalSetting $Service)
+    Initialize-Start $Service
     Add-PlaceHistory $Service (Format-Setting note :node $env:COMPUTERNAME)
 }
 
 # A part may replace this function, to throw if the service must not start.
 function Assert-Start([object] $Service) {}
+
+# A part may replace this function, to prepare the files for the restored settings.
+function Initialize-Start([object] $Service) {}
 
 # Notes the places that the running server uses. A start that Havre has not made has put all present
 # settings into effect, so this function throws if a restart must restore one of them.
@@ -145,16 +148,12 @@ function Register-Use([object] $Service) {
     $present = @(Get-VitalSetting $Service)
     $harmed = @(Get-AcceptedSetting $Service | Where-Object Kind -NotIn data, alias |
         Where-Object { Test-Harm $Service $_ $present })
-    if ($harmed) {
-        try { Write-Table "$accepted.served" $harmed } catch { "warning: $_" }
-        throw "the server was started with another $($harmed[0].Name)"
-    }
+    # The other node needs the same files, if it starts next.
+    Add-PlaceHistory $Service @($present | Where-Object Kind -EQ fixed |
+        ForEach-Object { Format-Setting note "used:$($_.Name)" $_.Value })
+    if ($harmed) { throw "the server was started with another $($harmed[0].Name)" }
+    Save-StartedSetting $Service @($newer.StartTime | Sort-Object)[0]
     $null = New-Item -Force "$accepted.seen"
-}
-
-# Returns whether the server has run with a changed setting $Name since Havre last started it.
-function Test-Served([object] $Service, [string] $Name) {
-    [bool] (Find-Setting (Read-Table "$(Get-AcceptedFile $Service).served") $Name)
 }
 
 # Returns whether a server that listens on the addresses in $List can be reached at the virtual IP.

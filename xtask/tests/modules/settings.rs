@@ -94,6 +94,39 @@ fn mysql_gets_its_logs_and_its_durability_back_before_it_starts() {
     let mut lines = edited.lines().filter(|line| !line.starts_with('#'));
     assert!(!lines.any(|it| it.contains("/fast") || it.contains("binlog") || it.contains("nos")));
     assert_eq!([node.read("data/ib_logfile0"), node.read("data/ibdata1")], ["moved", "own"]);
+
+    fs::create_dir(node.path("data/logs")).expect("the folder is writable");
+    let stale = fs::File::create(node.path("data/logs/ib_logfile0")).expect("it is writable");
+    stale.set_modified(std::time::UNIX_EPOCH).expect("the test owns the file");
+    node.write("my.cnf", &format!("{usual}innodb_log_group_home_dir = logs\n"));
+    node.refusals("mariadb", ACCEPT, &variables);
+    settings_at_start(&node, "mariadb", &variables);
+    assert_eq!(node.read("data/logs/ib_logfile0"), "moved", "an accepted folder gets the log");
+
+    node.write("my.cnf", &format!("{usual}skip_log_bin\n"));
+    node.refusals("mariadb", ACCEPT, &variables);
+    node.write("data/ibtmp1", "");
+    settings_at_start(&node, "mariadb", &variables);
+    assert!(
+        node.read("my.cnf").ends_with("\nlog_bin\n"),
+        "a recovery needs the log that was in use"
+    );
+    fs::remove_file(node.path("data/ibtmp1")).expect("it exists");
+    settings_at_start(&node, "mariadb", &variables);
+    assert!(node.read("my.cnf").ends_with("\nskip_log_bin\n"));
+}
+
+#[test]
+fn redis_loses_only_the_lines_that_it_rejects() {
+    havre_harness::need::programs(&["redis-server", "setpriv"]);
+    let node = CheckedNode::new(&[]);
+    node.write("data/redis.conf", "tcp-keepalve 60\r\nmaxmemory 400mb\n  timeout soon\n");
+    let script = r#". "${0%/*}/services.sh"; look_at_server() { SERVER=redis-server; }
+        repair_settings && ! repair_settings && echo error: repaired once"#;
+    let output = node.refusals("redis", script, &[("REDIS_CONF", &node.path("data/redis.conf"))]);
+    assert!(output.contains("repaired once"), "{output}");
+    let text = node.read("data/redis.conf");
+    assert_eq!(Vec::from_iter(text.lines().filter(|it| !it.starts_with('#'))), ["maxmemory 400mb"]);
 }
 
 #[test]

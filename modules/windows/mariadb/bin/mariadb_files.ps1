@@ -1,0 +1,1 @@
+../../common/mariadb_files.ps1
