@@ -203,7 +203,8 @@ fn postgresql_starts_despite_a_replicated_setting_that_is_wrong() {
         ask() { runuser -u postgres -- psql -Atc "$1" 2>/dev/null; }
         cd /var/lib/postgresql/*/main && ask "alter system set shared_preload_libraries = typo"
         havre restart -m postgresql
-        for i in $(seq 300); do [ -e *.havre-failed ] && row=$(ask "select 7") && break; sleep 0.2
+        for i in $(seq 300); do
+            [ -e .*.havre-failed ] && row=$(ask "select 7") && break; sleep 0.2
         done
         echo "row $row"'"#;
     lab_try_with(&shipped("postgresql"), &["--faults", "none", "--shell", script]).ends(0, "row 7");

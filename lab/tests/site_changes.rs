@@ -83,7 +83,9 @@ fn a_mirror_is_not_protected_while_its_repeated_confcheck_fails() {
     let user = r#"<user><var name="CONFCHECK_INTERVAL_S" value="1"/></user>"#;
     let text = fs::read_to_string(&file).expect("it was written").replace("<user/>", user);
     fs::write(&file, text).expect("writes");
-    let check = "#!/bin/sh\n! cat \"$SAFEVAR/refuse\" 2>/dev/null || { echo \"as $1\"; exit 1; }\n";
+    let check = r#"#!/bin/sh
+        echo "same: version = $(cat "$SAFEVAR/version" 2>/dev/null)"
+        ! cat "$SAFEVAR/refuse" 2>/dev/null || { echo "as $1"; exit 1; }"#;
     fs::write(&script, check).expect("writes");
     fs::set_permissions(script, fs::Permissions::from_mode(0o755)).expect("the test owns it");
     site.does(0, &format!("module install {}", shop.display()));
@@ -99,6 +101,10 @@ fn a_mirror_is_not_protected_while_its_repeated_confcheck_fails() {
     fs::write(&refusal, "error: fsync is off\n").expect("writes");
     shows("confcheck fails: fsync is off");
     fs::remove_file(refusal).expect("removes");
+    shows("is protected");
+    fs::write(site.cluster.state_dir(0).join("version"), "2").expect("writes");
+    shows("version is \"\" on this node but \"2\" on node1");
+    fs::write(site.cluster.state_dir(1).join("version"), "2").expect("writes");
     shows("is protected");
     assert_eq!(site.status(0, "shop").starts, 1);
 }

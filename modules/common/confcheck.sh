@@ -11,7 +11,7 @@
 NEWLINE='
 '
 refusals=
-# It is "repeated" if the daemon checks a running module again, and reads only the errors.
+# It is "repeated" if the daemon checks a running module again, and reads only errors and `same`.
 OCCASION=${1:-}
 
 found() {
@@ -26,6 +26,11 @@ warn() {
 # different values.
 same() {
     printf 'same: %s = %s\n' "$1" "$2"
+}
+
+# Like `same`, for a setting that a start restores. A later difference does not end the protection.
+same_restored() {
+    [ "$OCCASION" = repeated ] || same "$@"
 }
 
 # Records an error. The arguments describe the problem and its remedy. The check continues, so that
@@ -50,9 +55,9 @@ refuse_loss() {
 check_remote_clients() {
     if shuts_clients_out; then
         warn "clients cannot connect through the virtual IP: $*"
-        same "access through the virtual IP ($*)" no
+        same_restored "access through the virtual IP ($*)" no
     else
-        same "access through the virtual IP ($*)" yes
+        same_restored "access through the virtual IP ($*)" yes
     fi
 }
 

@@ -1,24 +1,23 @@
 # shellcheck shell=sh
-# Goes back to the settings that last started, if an edit keeps the application from starting. Only
-# replicated files count, because the other node can serve after a mistake in a local one. Source
-# this file after services.sh and links.sh.
+# Goes back to the settings that last started, if an edit keeps the application from starting. The
+# edit may be replicated, or on the only node that is left. Source this file after services.sh and
+# links.sh.
 #
 # These files lie beside the settings file NAME:
 #   .NAME.havre-good    the file at the last successful start; empty if it did not exist
 #   .NAME.havre-edit    the edited file, while the good one is tried; empty if it was deleted
-#   NAME.havre-failed   the edited file, once it is known to prevent the start
+#   .NAME.havre-failed  the edited file, once it is known to prevent the start
 
 # A start that fails later than this has read its settings, and each attempt delays the failover.
 SETTINGS_FAILURE_S=60
 
-# Runs the commands $1 as the folder's owner for each replicated file in the list $2.
+# Runs the commands $1 as the folder's owner for each file in the list $2.
 for_settings_files() {
     say "$2" | while IFS= read -r listed; do
         listed=$(realpath -qm -- "$listed") || continue
-        is_replicated "$listed" || continue
         # shellcheck disable=SC2016 # for the inner shell
         as_owner_of "${listed%/*}/." sh -c 'file=$0 good=${0%/*}/.${0##*/}.havre-good
-            edit=${good%good}edit
+            edit=${good%good}edit failed=${good%good}failed
             is_good() { if [ -s "$good" ]; then cmp -s -- "$good" "$file"; else ! [ -s "$file" ]; fi; }
             copy() { cp -pfT -- "$1" "$good.new" && sync "$good.new" && mv -fT -- "$good.new" "$2"; }
             '"$1" "$listed" </dev/null
@@ -35,10 +34,19 @@ for_settings_files() {
         { ! [ -s "$good" ] || copy "$good" "$file"; }'
     PUT_EDIT_BACK='if [ -s "$edit" ]; then mv -fT -- "$edit" "$file"
         elif [ -e "$edit" ]; then rm -f -- "$file" "$edit"; fi'
-    GIVE_EDIT_UP='[ -e "$edit" ] && mv -fT -- "$edit" "$file.havre-failed" || exit
+    GIVE_EDIT_UP='[ -e "$edit" ] && mv -fT -- "$edit" "$failed" || exit
         sync "${file%/*}"
         echo "warning: $file prevented the start, so the version that last started is back." \
-            "The edited file is $file.havre-failed"'
+            "The edited file is $failed"'
+}
+
+# Takes the local files in the list $1 for good, if the application has never started on this node.
+presume_good() {
+    set -- "$(say "$1" | while IFS= read -r listed; do
+        [ -z "$listed" ] || is_replicated "$listed" || say "$listed"
+    done)"
+    [ -n "$(for_settings_files "$LIST_GOOD" "$1")" ] || for_settings_files "$KEEP_GOOD" "$1"
+    return 0
 }
 
 stop_attempt() {
@@ -66,6 +74,8 @@ start_or_fall_back() {
 # Starts with the good versions of the files $2. If that works, each edit gets a second chance,
 # because another file or a cause that has ended meanwhile may be to blame.
 start_without_edits() {
+    # shellcheck disable=SC2034 # for application.sh
+    IS_FALLBACK=yes
     say "trying the last good version of: $2"
     stop_attempt
     for_settings_files "$TRY_GOOD" "$2"

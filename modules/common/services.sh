@@ -214,7 +214,11 @@ end_turn() {
     exec 9<&-
 }
 
-# A module that keeps vital settings gets the next four functions from settings.sh.
+# A module that keeps vital settings gets the next five functions from settings.sh.
+
+presume_good() {
+    :
+}
 
 start_or_fall_back() {
     "$1"

@@ -145,6 +145,11 @@ fn refined_finding(
         {
             remedy = keep_one_witness(l);
         }
+        VerdictCause::Trouble { node, problem }
+            if confcheck_problem(status(node)) == Some(problem) =>
+        {
+            remedy = cause_words::correct_settings(l);
+        }
         _ => {}
     }
     if let Some((node, own)) = stopped_with_latest_data(cluster_status, module) {
@@ -186,6 +191,10 @@ fn with_lost_server(l: Language, cause: &VerdictCause, remedy: String) -> String
         VerdictCause::Impeded { .. } => format!("{remedy} {}", wait_words::start_other(l)),
         _ => remedy,
     }
+}
+
+fn confcheck_problem(status: Option<&ModuleStatus>) -> Option<&String> {
+    status?.safeguards.as_ref()?.confcheck_problem.as_ref()
 }
 
 fn offers_last_resort(verdict: &Verdict) -> bool {

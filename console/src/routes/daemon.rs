@@ -76,6 +76,8 @@ pub(super) fn operations() -> Vec<ApiOperation> {
         post("/api/v1/configurations/{name}/apply", "Activates the staged package.")
             .answers::<SetupReport>(),
         post("/api/v1/configurations/{name}/unstage", "Discards the staged package."),
+        get("/api/v1/configurations/{name}/same", "The values that the nodes keep comparing.")
+            .answers::<Vec<String>>(),
         post("/api/v1/configurations/{name}/deconfig", "Deactivates a stopped module.")
             .answers::<SetupReport>(),
         post("/api/v1/configurations/{name}/uninstall", "Removes a module.")

@@ -137,7 +137,8 @@ Set-Content $data/sales/t.isl 'E:\tables\t.ibd'
 Expect fails mariadb/confcheck "*DATA DIRECTORY is not replicated*sync_binlog is 0$Loss"
 Set-Content my/my.ini '--log-bin=NODE1-bin'
 Add-Service shop "`"$bin/mysqld.exe`" --defaults-file=`"$PWD/my/my.ini`" --sync-binlog=1 shop"
-Expect fails mariadb/confcheck '*same: log_bin in my.ini = node1-bin*'
+Remove-Item $data/sales/t.isl, $data/mysqld-auto.cnf
+Expect passes mariadb/confcheck '*same: log_bin of shop = node1-bin*'
 # The first request finds the server still recovering.
 Add-Program $bin/mysqladmin.exe "[ -e $PWD/up ] && echo Access denied && exit 1
     touch $PWD/up; echo `"Can't connect `$*`"; exit 1"

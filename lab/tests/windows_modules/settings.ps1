@@ -1,7 +1,7 @@
 # The cases for settings that change on one node after `module config`.
 
 function Expect-Line([string] $Path, [string] $Pattern) {
-    $text = @(Get-Content $Path) -notmatch '^(#|$)' -join '|'
+    $text = @(Get-Content -Force $Path) -notmatch '^(#|$)' -join '|'
     if ($text -notlike $Pattern) { throw "$((Get-PSCallStack)[1].Location): $Path has $text" }
 }
 $env:VIRTUAL_IP = '10.0.0.9'
@@ -169,7 +169,7 @@ Expect-Line $ini '*typo=1'
 $global:StartFails = { (Get-Content $ini) -match 'typo' }
 Expect passes mariadb/start_prim '*my.ini prevented the start*'
 Expect-Line $ini '*tuned=1'
-Expect-Line "$ini.havre-failed" '*typo=1'
+Expect-Line $data/.my.ini.havre-failed '*typo=1'
 $global:StartFails = { $false }
 
 # Firebird, after an update that has reset its files.

@@ -208,6 +208,8 @@ before_start() {
     restore_settings
     reclaim_links "${DATA%/}"
     insist_on_replicated "$DATA"
+    # Some packages fill an empty data directory at the start.
+    [ -z "${IS_FALLBACK:-}" ] || holds_data datadir "$DATA" || fail "the data have left $DATA"
     for entry in "$DATA"/*; do
         # Sockets and text logs may lie elsewhere.
         case $entry in */ibdata* | */ib_logfile*) ;; *) [ -d "$entry" ] || continue ;; esac

@@ -28,6 +28,25 @@ server_pid() {
     printf '%s\n' "$named"
 }
 
+# Prints NGINX_CONF and the files that it includes.
+configuration_files() {
+    [ -z "${NGINX_CONF:-}" ] || with_includes "$NGINX_CONF" 4
+}
+
+# Prints the file $1 and the files that it includes, up to $2 levels deep.
+with_includes() {
+    printf '%s\n' "$1"
+    [ "$2" -gt 0 ] && [ -f "$1" ] || return 0
+    sed 's/#.*//' "$1" | tr ';{}' '\n' | tr -d "\r\"'" | sed -n 's/^\s*include\s\+//p' |
+        while read -r pattern; do
+            case $pattern in /*) ;; *) pattern=${NGINX_CONF%/*}/$pattern ;; esac
+            (IFS=; for file in $pattern; do
+                unset IFS
+                ! [ -e "$file" ] || with_includes "$file" $(($2 - 1))
+            done)
+        done
+}
+
 # Prints the PIDs of the master process $1 and its workers.
 family() {
     printf '%s\n' "$1"

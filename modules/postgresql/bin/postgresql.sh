@@ -69,6 +69,12 @@ setting() {
         -c "config_file=${PGCONF:-$PGDATA/postgresql.conf}" 2>/dev/null
 }
 
+configuration_files() {
+    set -- "${PGCONF:-$PGDATA/postgresql.conf}"
+    printf '%s\n' "$1" "$PGDATA/postgresql.auto.conf" "${1%/*}/pg_hba.conf"
+    find "${1%/*}/conf.d/" -maxdepth 1 -name '[!.]*.conf' 2>/dev/null
+}
+
 # Prints the PIDs of all PostgreSQL processes that use PGDATA on this node. Only this network
 # namespace is searched, because two nodes may share one machine.
 processes() {

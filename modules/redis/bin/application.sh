@@ -49,10 +49,10 @@ look_at_server() {
 # Turns the lines that the server rejects into comments. An older file is no choice here, because a
 # lower maxmemory would evict keys. The last argument makes the server exit after reading the file.
 repair_settings() {
-    look_at_server 2>/dev/null && is_replicated "$REDIS_CONF" || return
+    look_at_server 2>/dev/null || return
     is_repaired=no
     for _ in 1 2 3 4 5 6 7 8; do
-        wrong=$(as_owner_of "${REDIS_CONF%/*}/." timeout -k 1 "$ANSWER_LIMIT_S" "$SERVER" \
+        wrong=$(as_owner_of "$DATA/." timeout -k 1 "$ANSWER_LIMIT_S" "$SERVER" \
             "$REDIS_CONF" --port end-of-file 2>&1 | sed -n "s/^>>> '\(.*\)'\$/\1/p")
         # shellcheck disable=SC2016 # for awk
         if [ -z "$wrong" ] || ! (export WRONG="$wrong" && rewrite_file "$REDIS_CONF" '

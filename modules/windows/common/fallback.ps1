@@ -1,11 +1,12 @@
-# Goes back to the settings that last started, if an edit of a replicated file keeps the application
-# from starting on both nodes. modules/common/fallback.sh describes the files. A part names its
-# settings files with the function Get-SettingsFile.
+# Goes back to the settings that last started, if an edit keeps the application from starting.
+# modules/common/fallback.sh describes the files. A part names its settings files with the function
+# Get-SettingsFile.
 
 # A start that fails later than this has read its settings, and each attempt delays the failover.
 $SettingsFailureS = 60
+$script:IsFallback = $false
 
-function Get-Sibling([string] $File, [ValidateSet('good', 'edit')] [string] $Kind) {
+function Get-Sibling([string] $File, [ValidateSet('good', 'edit', 'failed')] [string] $Kind) {
     $File -replace '[^\\/]+$', ".`$0.havre-$Kind"
 }
 
@@ -71,8 +72,7 @@ function Invoke-Attempt([string] $Name, [scriptblock] $Start) {
 
 # Starts the service $Name with $Start, which throws if it fails.
 function Invoke-StartOrFallBack([string] $Name, [scriptblock] $Start) {
-    $files = @(Invoke-Part Get-SettingsFile (Get-InstalledService $Name) |
-        Where-Object { Test-Replicated $_ })
+    $files = @(Invoke-Part Get-SettingsFile (Get-InstalledService $Name))
     Restore-Edit $files
     $clock = [Diagnostics.Stopwatch]::StartNew()
     try {
@@ -90,9 +90,9 @@ function Invoke-StartOrFallBack([string] $Name, [scriptblock] $Start) {
             throw
         }
         foreach ($file in $edited | Where-Object { [IO.File]::Exists((Get-Sibling $_ edit)) }) {
-            Move-Item -LiteralPath (Get-Sibling $file edit) "$file.havre-failed" -Force
+            Move-Item -LiteralPath (Get-Sibling $file edit) (Get-Sibling $file failed) -Force
             ("warning: $file prevented the start, so the version that last started is back. The " +
-                "edited file is $file.havre-failed")
+                "edited file is $(Get-Sibling $file failed)")
         }
     }
     $files | ForEach-Object { Save-GoodSetting $_ }
@@ -101,6 +101,7 @@ function Invoke-StartOrFallBack([string] $Name, [scriptblock] $Start) {
 # Starts with the good versions of the $Files. If that works, each edit gets a second chance, because
 # another file or a cause that has ended meanwhile may be to blame.
 function Invoke-StartWithoutEdit([string] $Name, [scriptblock] $Start, [string[]] $Files) {
+    $script:IsFallback = $true
     "trying the last good version of: $Files"
     Use-GoodSetting $Files
     Invoke-Attempt $Name $Start
@@ -117,7 +118,13 @@ function Invoke-StartWithoutEdit([string] $Name, [scriptblock] $Start, [string[]
 function Save-StartedSetting([object] $Service, [datetime] $Start) {
     if (-not (Test-Path function:Get-SettingsFile)) { return }
     Get-SettingsFile $Service |
-        Where-Object { (Test-Replicated $_) -and [IO.File]::Exists($_) } |
-        Where-Object { [IO.File]::GetLastWriteTime($_) -lt $Start } |
+        Where-Object { [IO.File]::Exists($_) -and [IO.File]::GetLastWriteTime($_) -lt $Start } |
         ForEach-Object { Save-GoodSetting $_ }
+}
+
+# Takes the local files for good, if the application has never started on this node.
+function Save-PresumedSetting([object[]] $Services) {
+    $files = @(Invoke-Part Get-SettingsFile $Services | Where-Object { -not (Test-Replicated $_) })
+    if ($files | Where-Object { [IO.File]::Exists((Get-Sibling $_ good)) }) { return }
+    $files | ForEach-Object { Save-GoodSetting $_ }
 }

@@ -63,7 +63,7 @@ function Assert-Node([object] $Service) {
 
     $aliases = @(Read-Setting $Service databases.conf)
     $digest = Get-Digest ([Text.Encoding]::UTF8.GetBytes("$aliases"))
-    Write-Same 'digest of databases.conf (copy the file)' $digest
+    if (-not $IsRepeated) { Write-Same 'digest of databases.conf (copy the file)' $digest }
     $security = Get-Setting $Service SecurityDatabase "$($Service.Folder)/security$major.fdb"
     if (-not (Test-Replicated $security)) {
         Deny-Node ("the accounts in $security are not replicated: move the file into DIRECTORY, " +

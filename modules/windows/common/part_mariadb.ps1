@@ -116,7 +116,7 @@ function Assert-Node([object] $Service) {
 
     # These options determine how the data files are found and read.
     if (-not $server.IsShared) {
-        foreach ($name in 'log_bin', 'lower_case_table_names', 'innodb_page_size') {
+        foreach ($name in 'lower_case_table_names', 'innodb_page_size') {
             Write-Same "$name in my.ini" (Get-Setting $server $name).ToLowerInvariant()
         }
     }
@@ -204,7 +204,10 @@ function Test-Importable([string] $Name) { $Name -eq 'datadir' }
 
 function Assert-Start([object] $Service) {
     $server = Get-Server $Service
-    if (-not $server.IsAbsent) { Assert-Kept (Get-DataDirectory $Service $server) }
+    if ($server.IsAbsent) { return }
+    $data = Get-DataDirectory $Service $server
+    Assert-Kept $data
+    if ($IsFallback -and -not (Test-Data $Service datadir $data)) { throw "the data have left $data" }
 }
 
 function Test-ShutOut([object] $Service) {

@@ -5,4 +5,5 @@
 & "${env:SAFE}havre.exe" application kill
 $code = $LASTEXITCODE
 Invoke-Part Complete-Stop (Get-ModuleService)
+try { Save-PresumedSetting (Get-ModuleService) } catch { "warning: $_" }
 exit $code

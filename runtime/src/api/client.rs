@@ -282,6 +282,11 @@ impl AdminClient {
         read(&self.request(Method::GET, "/api/v1/about").await?)
     }
 
+    /// Returns the `same:` lines of the module's repeated `confcheck`.
+    pub(crate) async fn same_values(&self, module: &str) -> Result<Vec<String>, ClientError> {
+        read(&self.request(Method::GET, &format!("/api/v1/configurations/{module}/same")).await?)
+    }
+
     /// Discards the staged configuration.
     pub async fn unstage(&self, module: &str) -> Result<(), ClientError> {
         let path = format!("/api/v1/configurations/{module}/unstage");

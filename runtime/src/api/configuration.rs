@@ -8,6 +8,7 @@
 //! | `POST /api/v1/configurations/NAME/unstage` | 202 |
 //! | `POST /api/v1/configurations/NAME/deconfig` | [`SetupReport`] once deactivated, or 409 |
 //! | `POST /api/v1/configurations/NAME/uninstall` | [`RemovedModule`], or 409 |
+//! | `GET /api/v1/configurations/NAME/same` | the `same:` lines of the repeated `confcheck` |
 //! | `GET /api/v1/configurations` | an [`InstalledEntry`] for each module |
 //!
 //! These routes also run the module's configuration scripts ([`setup`]) and write their output to
@@ -57,6 +58,7 @@ pub(super) fn routes() -> Router<Arc<Api>> {
         .route("/api/v1/configurations/{name}/unstage", post(unstage))
         .route("/api/v1/configurations/{name}/deconfig", post(deconfig))
         .route("/api/v1/configurations/{name}/uninstall", post(uninstall))
+        .route("/api/v1/configurations/{name}/same", get(same_values))
         .route("/api/v1/configurations", get(installed))
         .layer(DefaultBodyLimit::max(PACKAGE_BYTES_MAX))
 }
@@ -187,6 +189,18 @@ async fn run_scripts(
         let _ = api.log.write(&module.name, LogEntry::of_script(line));
     }
     Ok(report)
+}
+
+async fn same_values(
+    State(api): State<Arc<Api>>,
+    Segments(name): Segments<String>,
+) -> Result<Json<Vec<String>>, RefusedRequest> {
+    let state_dir = api.state_dir.clone();
+    let lines = with_modules(api.state_dir.clone(), move |_, _| {
+        crate::packages::check_name(&name)?;
+        Ok(setup::last_same_values(&state_dir, &name))
+    });
+    lines.await.map(Json)
 }
 
 /// Deactivates a stopped module on this node. The module stays installed.

@@ -8,7 +8,7 @@
 //! of the shared settings) then differs from that of the other nodes. The node reports the mismatch
 //! and does not join the module until the configuration is distributed again.
 
-mod same;
+pub(crate) mod same;
 
 use havre_core::{ids::ModuleId, status::RefusalCode};
 use thiserror::Error;

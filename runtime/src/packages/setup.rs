@@ -139,10 +139,11 @@ pub fn run(state_dir: &Path, module: &InstalledModule, scripts: &[SetupScript]) 
 /// What a `confcheck` says about a running module.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum ConfcheckResult {
-    Accepted,
+    /// Has the `same:` lines, as in a [`SetupReport`].
+    Accepted(Vec<String>),
     /// The script's first error, or else its last line.
     Refused(String),
-    /// The script could not run to its end, as on an overloaded machine.
+    /// The script could not be started, or was killed by somebody else.
     Unknown,
 }
 
@@ -150,19 +151,44 @@ pub(crate) enum ConfcheckResult {
 pub(crate) fn repeat_confcheck(state_dir: &Path, module: &InstalledModule) -> ConfcheckResult {
     let name = SetupScript::Confcheck.file_name();
     let Some(path) = HostSystem::OWN.find_program(&module.dir.join("bin"), name) else {
-        return ConfcheckResult::Accepted;
+        return ConfcheckResult::Accepted(Vec::new());
     };
-    match run_one(state_dir, module, &path, Some("repeated")) {
-        Ok((_, Ok(()))) => ConfcheckResult::Accepted,
-        Ok((output, Err(ScriptFailure::Status(status)))) if status.code().is_some() => {
-            let mut lines = output.lines().map(str::trim).filter(|line| !line.is_empty());
-            let error = lines.clone().find_map(|line| line.strip_prefix("error: "));
-            let reason = error.or(lines.next_back()).map_or(status.to_string(), str::to_owned);
-            let reason = reason.replace(char::is_control, " ");
+    let Ok((output, ended)) = run_one(state_dir, module, &path, Some("repeated")) else {
+        return ConfcheckResult::Unknown;
+    };
+    let plain = |line: &str| line.trim().replace(char::is_control, " ");
+    let lines = Vec::from_iter(output.lines().map(plain).filter(|line| !line.is_empty()));
+    match ended {
+        Ok(()) => {
+            let same = lines.iter().filter(|line| line.starts_with("same:")).take(LINES_MAX);
+            let same = Vec::from_iter(same.map(|line| format!("{name}: {line}")));
+            let (file, text) = (same_values_file(state_dir, &module.name), same.join("\n"));
+            if !fs::read_to_string(&file).is_ok_and(|old| old == text) {
+                // The next run tries again, and the peer allows for one interval of old values.
+                let _ = fs::write(file, text);
+            }
+            ConfcheckResult::Accepted(same)
+        }
+        Err(ScriptFailure::Status(status)) if status.code().is_none() => ConfcheckResult::Unknown,
+        Err(ScriptFailure::Status(status)) => {
+            let error = lines.iter().find_map(|line| line.strip_prefix("error: "));
+            let reason = error.or(lines.last().map(String::as_str));
+            let reason = reason.map_or(status.to_string(), str::to_owned);
             ConfcheckResult::Refused(reason.chars().take(REASON_CHARS_MAX).collect())
         }
-        Ok(_) | Err(_) => ConfcheckResult::Unknown,
+        Err(failure) => ConfcheckResult::Refused(format!("it {failure}")),
     }
+}
+
+/// Returns the `same:` lines of the last repeated `confcheck` that has accepted this node.
+pub(crate) fn last_same_values(state_dir: &Path, module: &str) -> Vec<String> {
+    let text = fs::read_to_string(same_values_file(state_dir, module)).unwrap_or_default();
+    text.lines().map(str::to_owned).collect()
+}
+
+fn same_values_file(state_dir: &Path, module: &str) -> PathBuf {
+    let [.., (_, user_var)] = places(state_dir, module);
+    user_var.join("confcheck.same")
 }
 
 #[derive(Debug, thiserror::Error)]

@@ -92,7 +92,7 @@ fn mysql_gets_its_logs_and_its_durability_back_before_it_starts() {
     assert_eq!(settings_at_start(&node, "mariadb", &variables), "data|3306|1|1|0|*");
     let edited = node.read("my.cnf");
     let mut lines = edited.lines().filter(|line| !line.starts_with('#'));
-    assert!(!lines.any(|it| it.contains("/fast") || it.contains("binlog") || it.contains("nos")));
+    assert!(!lines.any(|it| it.contains("/fast") || it.contains("/binlog") || it.contains("nos")));
     assert_eq!([node.read("data/ib_logfile0"), node.read("data/ibdata1")], ["moved", "own"]);
 
     fs::create_dir(node.path("data/logs")).expect("the folder is writable");
@@ -121,7 +121,7 @@ fn redis_loses_only_the_lines_that_it_rejects() {
     havre_harness::need::programs(&["redis-server", "setpriv"]);
     let node = CheckedNode::new(&[]);
     node.write("data/redis.conf", "tcp-keepalve 60\r\nmaxmemory 400mb\n  timeout soon\n");
-    let script = r#". "${0%/*}/services.sh"; look_at_server() { SERVER=redis-server; }
+    let script = r#". "${0%/*}/services.sh"; look_at_server() { SERVER=redis-server DATA=.; }
         repair_settings && ! repair_settings && echo error: repaired once"#;
     let output = node.refusals("redis", script, &[("REDIS_CONF", &node.path("data/redis.conf"))]);
     assert!(output.contains("repaired once"), "{output}");
@@ -133,7 +133,7 @@ fn redis_loses_only_the_lines_that_it_rejects() {
 fn only_an_edit_that_prevents_the_start_is_taken_back() {
     havre_harness::need::programs(&["setpriv"]);
     let node = CheckedNode::new(&[]);
-    let [main, other] = ["data/main.conf", "data/other.conf"];
+    let [main, other] = ["main.conf", "data/other.conf"];
     let files = format!("{}\n{}", node.path(main), node.path(other));
     let start = |failures: &str| {
         let script = r#". "${0%/*}/services.sh"; stop_attempt() { :; }; echo "$FAILURES" >"$COUNT"
@@ -158,7 +158,7 @@ fn only_an_edit_that_prevents_the_start_is_taken_back() {
     assert_eq!([node.read(main), node.read(other)], ["third", "typo"], "no edit was the cause");
     assert!(start("0"));
     assert!(!Path::new(&node.path(other)).exists());
-    assert_eq!([node.read(main), node.read("data/other.conf.havre-failed")], ["third", "typo"]);
+    assert_eq!([node.read(main), node.read("data/.other.conf.havre-failed")], ["third", "typo"]);
 
     node.write(main, "typo");
     node.write(other, "typo");

@@ -260,6 +260,11 @@ words! {
         "Seul {node} possède les dernières modifications : ne jetez pas son disque."
         "Nur {node} hat die neuesten Änderungen; entsorgen Sie seinen Datenträger nicht."
         "Únicamente {node} tiene los últimos cambios: no deseche su disco.";
+    correct_settings()
+        "Correct this. The verdict then changes by itself within about a minute."
+        "Corrigez cela. Le verdict change ensuite de lui-même en une minute environ."
+        "Korrigieren Sie das. Die Bewertung ändert sich dann in etwa einer Minute von selbst."
+        "Corríjalo. El veredicto cambia después por sí solo en un minuto aproximadamente.";
     keep_one_witness()
         "Keep the primary’s witness running, and switch its clone off."
         "Laissez tourner le témoin du serveur primaire et éteignez son clone."

@@ -57,7 +57,16 @@ impl ServerProcess {
     fn only_reports(&self) -> bool {
         let line = fs::read(format!("/proc/{}/cmdline", self.pid.as_raw_nonzero()));
         let line = line.unwrap_or_default();
-        line.split(|byte| *byte == 0).any(|word| matches!(word, b"--version" | b"--print-defaults"))
+        let reports = |word: &[u8]| {
+            matches!(
+                (self.name.as_str(), word),
+                (_, b"--version" | b"--print-defaults")
+                    | ("postgres", b"-C")
+                    | ("nginx", b"-v" | b"-t" | b"-T")
+            )
+        };
+        // A program that is being loaded has its name, but no arguments yet.
+        line.is_empty() || line.split(|byte| *byte == 0).any(reports)
     }
 
     /// Returns whether the process has exited or has been killed. A killed process continues to

@@ -10,7 +10,7 @@ use super::{NodeObjection, ObjectionCause};
 ///
 /// A missing value is not a difference. For example, a node that has no data yet cannot report the
 /// data's version. Daemons of earlier releases report no values at all.
-pub(super) fn differences<'a>(
+pub(crate) fn differences<'a>(
     nodes: impl IntoIterator<Item = (&'a str, &'a [String])>,
 ) -> Vec<NodeObjection> {
     let (mut first, mut objections) = (BTreeMap::new(), Vec::new());

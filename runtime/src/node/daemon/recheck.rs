@@ -1,6 +1,7 @@
 //! Repeats the `confcheck` of running mirrors, because an application can change after `module
 //! config` so that a failover would fail or lose data. A refusal goes into the module's status, and
-//! from there into the verdict. It stops and moves nothing.
+//! from there into the verdict. It stops and moves nothing. The secondary also compares the
+//! script's `same:` values with the primary's.
 //!
 //! A module asks for this with the variable [`INTERVAL_VARIABLE`], because other modules' scripts
 //! may not expect to run beside the application.
@@ -16,12 +17,13 @@ use std::{
 use havre_core::{
     event::{Event, EventKind},
     ids::ModuleId,
-    status::{ModuleStatus, Phase},
+    status::{ModuleStatus, Phase, State},
     time::Instant,
 };
 use tokio::{sync::oneshot, time};
 
 use crate::{
+    api::{client::AdminClient, distribution::same},
     events::report::Reporter,
     network::cluster::ClusterMembership,
     node::agent::{AgentGone, Inbox},
@@ -53,7 +55,7 @@ impl RecheckFinding {
     fn note(&mut self, result: ConfcheckResult, interval: Duration) -> Duration {
         match (result, &*self) {
             (ConfcheckResult::Unknown, _) => {}
-            (ConfcheckResult::Accepted, _) => *self = Self::Accepted,
+            (ConfcheckResult::Accepted(_), _) => *self = Self::Accepted,
             (ConfcheckResult::Refused(_), Self::Accepted) => {
                 *self = Self::Suspected;
                 return Duration::ZERO;
@@ -74,6 +76,8 @@ struct RecheckedModule {
     finding: RecheckFinding,
     /// The change of state that the last run followed, and the time of the next run.
     next: Option<(Instant, time::Instant)>,
+    /// When the present difference from the primary was first seen.
+    differs_since: Option<time::Instant>,
     /// It is kept, so that a dead disk holds only one thread.
     thread: Option<JoinHandle<()>>,
 }
@@ -82,6 +86,15 @@ impl RecheckedModule {
     fn is_due(&self, status: &ModuleStatus) -> bool {
         self.next.is_none_or(|(since, at)| since != status.since || at <= time::Instant::now())
             && self.thread.as_ref().is_none_or(JoinHandle::is_finished)
+    }
+
+    /// Turns a difference from the primary into a refusal, once it has lasted for so long that the
+    /// primary has checked itself again.
+    fn weigh(&mut self, difference: Option<String>, interval: Duration) -> Option<ConfcheckResult> {
+        let since = self.differs_since.take().unwrap_or_else(time::Instant::now);
+        let reason = difference?;
+        self.differs_since = Some(since);
+        (since.elapsed() > interval + REFUSED_PAUSE_MAX).then_some(ConfcheckResult::Refused(reason))
     }
 
     /// Uses a thread of its own, because the daemon's exit would wait for one of tokio's.
@@ -102,7 +115,7 @@ fn check(state_dir: &Path, name: &str) -> Option<(ConfcheckResult, Duration)> {
     let mut variables = module.config.user.iter().flat_map(|user| &user.variables);
     let seconds = variables.rfind(|(name, _)| name == INTERVAL_VARIABLE);
     Some(match seconds.map(|(_, value)| value.trim().parse::<u32>()) {
-        None | Some(Ok(0)) => (ConfcheckResult::Accepted, UNASKED_PAUSE),
+        None | Some(Ok(0)) => (ConfcheckResult::Accepted(Vec::new()), UNASKED_PAUSE),
         Some(Ok(seconds)) => {
             (setup::repeat_confcheck(state_dir, &module), Duration::from_secs(seconds.into()))
         }
@@ -111,6 +124,17 @@ fn check(state_dir: &Path, name: &str) -> Option<(ConfcheckResult, Duration)> {
             (ConfcheckResult::Refused(reason), UNASKED_PAUSE)
         }
     })
+}
+
+/// Returns the first of this secondary's values that differs from the primary's. A primary that
+/// cannot be asked, or runs an older release, has no values.
+async fn difference(state_dir: &Path, status: &ModuleStatus, own: &[String]) -> Option<String> {
+    let peer = status.peers.first().filter(|_| status.state == State::Second && !own.is_empty())?;
+    let client = AdminClient::of(state_dir).on_node(&peer.name);
+    let other = time::timeout(REFUSED_PAUSE_MAX, client.same_values(&status.name)).await;
+    let other = other.ok()?.ok()?;
+    let found = same::differences([(peer.name.as_str(), &other[..]), ("", own)]);
+    found.first().map(|objection| objection.cause.to_string())
 }
 
 fn is_settled_mirror(status: &ModuleStatus) -> bool {
@@ -131,14 +155,21 @@ pub(super) async fn keep(
             if !module.is_due(status) {
                 continue;
             }
-            let (result, interval) = module.run(&state_dir, &status.name).await;
+            let (mut result, interval) = module.run(&state_dir, &status.name).await;
+            if let ConfcheckResult::Accepted(own) = &result {
+                let difference = difference(&state_dir, status, own).await;
+                result = module.weigh(difference, interval).unwrap_or(result);
+            }
             // A script that has run beside a failover may have lost its files.
             let later = inbox.status().await?.modules;
             if !later.iter().any(|it| it.module == id && it.since == status.since) {
                 continue;
             }
             let before = module.finding.problem();
-            let pause = module.finding.note(result, interval);
+            let mut pause = module.finding.note(result, interval);
+            if module.differs_since.is_some() {
+                pause = pause.min(REFUSED_PAUSE_MAX);
+            }
             module.next = Some((status.since, time::Instant::now() + pause));
             let problem = module.finding.problem();
             if problem != before {
@@ -157,16 +188,16 @@ mod tests {
 
     #[test]
     fn a_repeated_refusal_counts_until_a_run_accepts_the_node() {
-        use ConfcheckResult::{Accepted, Unknown};
+        let accepted = || ConfcheckResult::Accepted(Vec::new());
         let refused = || ConfcheckResult::Refused("no fsync".to_owned());
         let (mut finding, interval) = (RecheckFinding::default(), Duration::from_mins(1));
         for (result, pause, counts) in [
             (refused(), Duration::ZERO, false),
-            (Accepted, interval, false),
+            (accepted(), interval, false),
             (refused(), Duration::ZERO, false),
             (refused(), REFUSED_PAUSE_MAX, true),
-            (Unknown, REFUSED_PAUSE_MAX, true),
-            (Accepted, interval, false),
+            (ConfcheckResult::Unknown, REFUSED_PAUSE_MAX, true),
+            (accepted(), interval, false),
         ] {
             assert_eq!(finding.note(result, interval), pause);
             assert_eq!(finding.problem().is_some(), counts);
