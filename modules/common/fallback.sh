@@ -29,6 +29,9 @@ for_settings_files() {
     KEEP_GOOD='if ! [ -s "$file" ]; then [ -e "$good" ] && is_good || : >"$good"
         elif ! is_good; then copy "$file" "$good"; fi'
     LIST_GOOD='! [ -e "$good" ] || echo "$good"'
+    LIST_LEFT='! [ -e "$edit" ] || printf "%s\n" "$file"'
+    LIST_DELETED='[ -s "$edit" ] || echo "$edit"'
+    LIST_NEW='! [ -s "$edit" ] || [ -s "$good" ] || echo "$edit"'
     LIST_EDITED='is_good || printf "%s\n" "$file"'
     TRY_GOOD='if [ -e "$file" ]; then mv -fT -- "$file" "$edit"; else : >"$edit"; fi &&
         { ! [ -s "$good" ] || copy "$good" "$file"; }'
@@ -55,6 +58,7 @@ stop_attempt() {
 
 # Starts the application with the function $1, which may call `fail`. $2 lists its settings files.
 start_or_fall_back() {
+    set -- "$1" "$(with_missing_files "$2")"
     for_settings_files "$PUT_EDIT_BACK" "$2"
     began=$(seconds_since_boot)
     if ! ("$1"); then
@@ -71,8 +75,20 @@ start_or_fall_back() {
     return 0
 }
 
-# Starts with the good versions of the files $2. If that works, each edit gets a second chance,
-# because another file or a cause that has ended meanwhile may be to blame.
+# Prints the files $1, and those beside them that were deleted since the last start, or that an
+# interrupted attempt has put aside. A pattern in an include no longer finds them.
+with_missing_files() {
+    say "$1"
+    # shellcheck disable=SC2016 # for the inner shell
+    for_settings_files 'for kept in "${file%/*}"/.*.havre-good "${file%/*}"/.*.havre-edit; do
+            name=${kept##*/.} && file=${kept%/*}/${name%.havre-*}
+            ! [ -s "$kept" ] || [ -e "$file" ] || printf "%s\n" "$file"
+        done' "$1" | sort -u
+}
+
+# Starts with the good versions of the files $2. If that works, each edit gets another chance,
+# because another file or a cause that has ended meanwhile may be to blame. One edit may need
+# another, so the rounds go on until one accepts nothing.
 start_without_edits() {
     # shellcheck disable=SC2034 # for application.sh
     IS_FALLBACK=yes
@@ -80,16 +96,28 @@ start_without_edits() {
     stop_attempt
     for_settings_files "$TRY_GOOD" "$2"
     ("$1") || return
-    say "$2" | {
-        while IFS= read -r suspect; do
-            runs=yes
-            stop_attempt </dev/null
-            for_settings_files "$PUT_EDIT_BACK" "$suspect"
-            ("$1") </dev/null && continue
-            runs=no
-            stop_attempt </dev/null
-            for_settings_files "$TRY_GOOD" "$suspect"
-        done
-        [ "$runs" = yes ] || ("$1") </dev/null
-    }
+    runs=yes tried=
+    while left=$(for_settings_files "$LIST_LEFT" "$2") && [ "$left" != "$tried" ]; do
+        tried=$left
+        while IFS= read -r suspect <&4; do
+            [ -z "$suspect" ] || try_edit "$1" "$2" "$suspect" 4<&-
+        done 4<<END
+$left
+END
+    done
+    [ "$runs" = yes ] || ("$1")
+}
+
+# Starts with the edit of the file $3, one of the files $2, or else takes it back again. Sets runs.
+try_edit() {
+    # A deleted file may have been renamed to a new one that is still rejected.
+    [ -z "$(for_settings_files "$LIST_DELETED" "$3")" ] ||
+        [ -z "$(for_settings_files "$LIST_NEW" "$2")" ] || return 0
+    runs=yes
+    stop_attempt
+    for_settings_files "$PUT_EDIT_BACK" "$3"
+    ! ("$1") || return 0
+    runs=no
+    stop_attempt
+    for_settings_files "$TRY_GOOD" "$3"
 }

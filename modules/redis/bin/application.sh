@@ -54,19 +54,35 @@ repair_settings() {
     for _ in 1 2 3 4 5 6 7 8; do
         wrong=$(as_owner_of "$DATA/." timeout -k 1 "$ANSWER_LIMIT_S" "$SERVER" \
             "$REDIS_CONF" --port end-of-file 2>&1 | sed -n "s/^>>> '\(.*\)'\$/\1/p")
-        # shellcheck disable=SC2016 # for awk
-        if [ -z "$wrong" ] || ! (export WRONG="$wrong" && rewrite_file "$REDIS_CONF" '
-            { line = $0; gsub(/^[ \t]+|[ \t\r]+$/, "", line) }
-            line == ENVIRON["WRONG"] { printf "# Rejected by the server: "; changed = 1 }
-            { print }
-            END { exit !changed }'); then
-            break
-        fi
-        say "warning: a line of $REDIS_CONF prevented the start, and is now a comment"
+        changed=$([ -z "$wrong" ] || with_includes "$REDIS_CONF" 8 | comment_out "$wrong")
+        [ -n "$changed" ] || break
+        say "warning: a line of $changed prevented the start, and is now a comment"
         is_repaired=yes
     done
     [ "$is_repaired" = yes ]
 }
+
+# Prints the file $1 and the files that it includes, up to $2 levels deep.
+with_includes() {
+    [ -f "$1" ] && [ "$2" -gt 0 ] || return 0
+    say "$1"
+    tr -d "\r\"'" <"$1" | sed -n 's/^\s*include\s\+//p' | while read -r pattern; do
+        (IFS=; for file in $pattern; do unset IFS; with_includes "$file" $(($2 - 1)); done)
+    done
+}
+
+# Turns the line $1 into a comment in each file of the input. Prints the files that had it.
+comment_out() (
+    export WRONG="$1"
+    while IFS= read -r file; do
+        # shellcheck disable=SC2016 # for awk
+        ! rewrite_file "$file" '
+            { line = $0; gsub(/^[ \t]+|[ \t\r]+$/, "", line) }
+            line == ENVIRON["WRONG"] { printf "# Rejected by the server: "; changed = 1 }
+            { print }
+            END { exit !changed }' </dev/null || say "$file"
+    done
+)
 
 vital_settings() {
     printf 'data dir %s\n' "${DATA%/}"

@@ -120,13 +120,37 @@ fn mysql_gets_its_logs_and_its_durability_back_before_it_starts() {
 fn redis_loses_only_the_lines_that_it_rejects() {
     havre_harness::need::programs(&["redis-server", "setpriv"]);
     let node = CheckedNode::new(&[]);
-    node.write("data/redis.conf", "tcp-keepalve 60\r\nmaxmemory 400mb\n  timeout soon\n");
+    node.write("data/redis.conf", &format!("tcp-keepalve 60\r\ninclude {}\n", node.path("more")));
+    node.write("more", "maxmemory 400mb\n  timeout soon\n");
     let script = r#". "${0%/*}/services.sh"; look_at_server() { SERVER=redis-server DATA=.; }
         repair_settings && ! repair_settings && echo error: repaired once"#;
     let output = node.refusals("redis", script, &[("REDIS_CONF", &node.path("data/redis.conf"))]);
     assert!(output.contains("repaired once"), "{output}");
-    let text = node.read("data/redis.conf");
+    let text = node.read("more");
     assert_eq!(Vec::from_iter(text.lines().filter(|it| !it.starts_with('#'))), ["maxmemory 400mb"]);
+}
+
+#[test]
+fn nginx_keeps_edits_that_need_each_other_and_gets_a_renamed_file_back() {
+    havre_harness::need::programs(&["setpriv"]);
+    let node = CheckedNode::new(&[]);
+    let script = r#". "${0%/*}/services.sh"; . "${0%/*}/links.sh"; . "${0%/*}/fallback.sh"
+        stop_attempt() { :; }
+        start() {
+            ! grep -q typo "$SITES"/* && { ! [ -e "$SITES/app" ] || grep -q backend "$SITES"/*; }
+        }
+        (start_or_fall_back start "$(ls -d "$SITES"/*)"); echo error: $(ls "$SITES")"#;
+    fs::create_dir(node.path("sites")).expect("the folder is writable");
+    let start = || node.refusals("nginx", script, &[("SITES", &node.path("sites"))]);
+    node.write("sites/main", "usual");
+    start();
+    for (name, text) in [("app", "proxy"), ("test", "typo"), ("upstream", "backend")] {
+        node.write(&format!("sites/{name}"), text);
+    }
+    assert_eq!(start().trim(), "error: app main upstream");
+    fs::remove_file(node.path("sites/main")).expect("it exists");
+    node.write("sites/renamed", "usual, with a typo");
+    assert_eq!(start().trim(), "error: app main upstream");
 }
 
 #[test]
