@@ -264,7 +264,7 @@ words! {
         "Correct this. The verdict then changes by itself within about a minute."
         "Corrigez cela. Le verdict change ensuite de lui-même en une minute environ."
         "Korrigieren Sie das. Die Bewertung ändert sich dann in etwa einer Minute von selbst."
-        "Corríjalo. El veredicto cambia después por sí solo en un minuto aproximadamente.";
+        "Corríjalo. El veredicto cambia después automáticamente en un minuto, más o menos.";
     keep_one_witness()
         "Keep the primary’s witness running, and switch its clone off."
         "Laissez tourner le témoin du serveur primaire et éteignez son clone."
