@@ -227,6 +227,7 @@ mod tests {
     #[test]
     fn a_macro_has_one_field_however_often_it_is_used() {
         let names: Vec<_> = fields(POSTGRESQL).into_iter().filter_map(|one| one.name).collect();
-        assert_eq!(names, ["PGPORT", "PGBIN", "PGCONF", "ACCEPT_LOSS", "VERSION"]);
+        let variables = ["PGPORT", "PGBIN", "PGCONF", "ACCEPT_LOSS", "CONFCHECK_INTERVAL_S"];
+        assert_eq!(names, [&variables[..], &["VERSION"]].concat());
     }
 }
