@@ -35,7 +35,7 @@ use crate::{
 pub use crate::effect::ModuleSetup;
 
 use self::{
-    client_network::ClientNetworkProbes,
+    client_network::{ClientNetworkProbes, ProbedHosts},
     farm::FarmModule,
     pair::MirrorModule,
     watch::{CheckedModule, ChecksRequest, ModuleChecks, ModuleFacts},
@@ -185,7 +185,14 @@ impl Module {
     }
 
     fn next_network_probe(&self) -> Option<Instant> {
-        self.clients.deadline().filter(|_| self.shown().0 != State::Stop)
+        self.clients.deadline(self.hosts_to_probe()).filter(|_| self.shown().0 != State::Stop)
+    }
+
+    fn hosts_to_probe(&self) -> ProbedHosts {
+        match &self.kind {
+            MirrorOrFarm::Mirror(pair) if pair.may_be_isolated() => ProbedHosts::Third,
+            MirrorOrFarm::Mirror(_) | MirrorOrFarm::Farm(_) => ProbedHosts::Any,
+        }
     }
 
     /// Returns the summary of a mirror for heartbeats, or `None` for a farm.
@@ -376,6 +383,9 @@ impl Machine for Module {
             && let Some(reach) = clients.completed(now, *op, outcome)
         {
             return match kind {
+                MirrorOrFarm::Mirror(pair) if clients.asked() == ProbedHosts::Third => {
+                    pair.note_third_hosts(now, reach);
+                }
                 MirrorOrFarm::Mirror(pair) => pair.note_client_reach(now, reach),
                 MirrorOrFarm::Farm(farm) => farm.note_client_reach(reach),
             };
@@ -423,7 +433,7 @@ impl Machine for Module {
         watch.settle(now, kind, out);
         watch.handle_timeout(now, kind, out);
         if due(self.next_network_probe()) {
-            self.clients.send(out);
+            self.clients.send(self.hosts_to_probe(), out);
         }
     }
 

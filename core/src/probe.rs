@@ -79,6 +79,8 @@ pub enum Probe {
         virtual_ips: Vec<IpAddr>,
         /// The addresses of all nodes and of the witness.
         members: Vec<IpAddr>,
+        /// The members whose replies do not count, under any of their addresses.
+        ignored: Vec<IpAddr>,
     },
 }
 

@@ -5,9 +5,12 @@
 //! its heartbeats. Silence alone proves nothing, because the whole network may be down. A node is
 //! *cut off* only if it gets no reply while another node does.
 //!
+//! A mirror's node may also reach its peer and nobody else. It asks the third hosts as soon as only
+//! the peer reaches the witness, so a firewall before the witness moves nothing.
+//!
 //! Source: docs/adr/0030-protection-without-staff.md
 
-use std::time::Duration;
+use std::{net::IpAddr, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
@@ -26,6 +29,8 @@ use crate::{
 
 /// The probes use this id, which no configured checker has.
 pub const CHECKER: CheckerId = CheckerId(u16::MAX);
+/// The same for the probes of [`ProbedHosts::Third`].
+pub const THIRD_HOSTS_CHECKER: CheckerId = CheckerId(u16::MAX - 1);
 /// A primary must have a result before it gives up an unreachable secondary, which takes 3 s.
 const PERIOD: Duration = Duration::from_secs(2);
 /// How long a node must be cut off. If a network fails or returns for all nodes, they all notice
@@ -35,11 +40,25 @@ const LASTING: Duration = Duration::from_secs(10);
 const SILENCES_MIN: u32 = 2;
 const OP_BIT: u64 = 1 << 45;
 
+/// Whose reply a probe accepts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum ProbedHosts {
+    Any,
+    /// Every host except the nodes.
+    Third,
+}
+
 /// Sends the probes of one module.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct ClientNetworkProbes {
     module: ModuleId,
-    probe: Option<Probe>,
+    virtual_ips: Vec<IpAddr>,
+    nodes: Vec<IpAddr>,
+    witness: Option<IpAddr>,
+    /// Whether the node probes although nothing is suspected.
+    is_regular: bool,
+    /// What the last probe has asked.
+    asked: ProbedHosts,
     number: u64,
     /// `None` while a probe runs.
     next: Option<Instant>,
@@ -52,8 +71,16 @@ impl ClientNetworkProbes {
         last_number: u64,
         now: Instant,
     ) -> Self {
-        let mut probes =
-            Self { module: module.id, probe: None, number: last_number, next: Some(now) };
+        let mut probes = Self {
+            module: module.id,
+            virtual_ips: Vec::new(),
+            nodes: Vec::new(),
+            witness: None,
+            is_regular: false,
+            asked: ProbedHosts::Any,
+            number: last_number,
+            next: Some(now),
+        };
         probes.configure(module, cluster);
         probes
     }
@@ -61,30 +88,36 @@ impl ClientNetworkProbes {
     pub(super) fn configure(&mut self, module: NumberedModule<'_>, cluster: &ClusterConfig) {
         let config = &module.setup.config;
         let virtual_ips = config.interfaces.iter().flat_map(|it| &it.addresses).map(|it| it.addr);
-        let virtual_ips = Vec::from_iter(virtual_ips);
-        let nodes = cluster.lans.iter().flat_map(|lan| &lan.nodes).map(|node| &node.addr);
-        let members = nodes.chain(cluster.witness.iter().map(|witness| &witness.addr));
-        let members = members.filter_map(|addr| addr.parse().ok()).collect();
-        // With one network, the heartbeats themselves reveal the fault.
-        let is_needed = cluster.lans.len() > 1
-            && !virtual_ips.is_empty()
-            && config.service.mode != ServiceMode::Light;
-        self.probe = is_needed.then_some(Probe::ClientNetwork { virtual_ips, members });
+        self.virtual_ips = Vec::from_iter(virtual_ips);
+        let nodes = cluster.lans.iter().flat_map(|lan| &lan.nodes);
+        self.nodes = nodes.filter_map(|node| node.addr.parse().ok()).collect();
+        self.witness = cluster.witness.as_ref().and_then(|witness| witness.addr.parse().ok());
+        // With one network, the heartbeats themselves reveal a dead interface.
+        self.is_regular = cluster.lans.len() > 1 && config.service.mode != ServiceMode::Light;
     }
 
-    pub(super) fn deadline(&self) -> Option<Instant> {
-        self.next.filter(|_| self.probe.is_some())
+    pub(super) fn deadline(&self, hosts: ProbedHosts) -> Option<Instant> {
+        let is_needed = self.is_regular || hosts == ProbedHosts::Third;
+        self.next.filter(|_| is_needed && !self.virtual_ips.is_empty())
     }
 
     fn op(&self) -> OpId {
         OpId(u64::from(self.module.0) << 48 | OP_BIT | self.number)
     }
 
-    pub(super) fn send(&mut self, out: &mut Out<Effect>) {
-        let Some(what) = self.probe.clone() else { return };
-        (self.number, self.next) = (self.number + 1, None);
-        let (op, module) = (self.op(), self.module);
-        out.push(Effect::Probe { op, module, checker: CHECKER, what, limit: None });
+    pub(super) fn send(&mut self, hosts: ProbedHosts, out: &mut Out<Effect>) {
+        let (checker, ignored) = match hosts {
+            ProbedHosts::Any => (CHECKER, Vec::new()),
+            ProbedHosts::Third => (THIRD_HOSTS_CHECKER, self.nodes.clone()),
+        };
+        let members = self.nodes.iter().copied().chain(self.witness).collect();
+        let what = Probe::ClientNetwork { virtual_ips: self.virtual_ips.clone(), members, ignored };
+        (self.number, self.next, self.asked) = (self.number + 1, None, hosts);
+        out.push(Effect::Probe { op: self.op(), module: self.module, checker, what, limit: None });
+    }
+
+    pub(super) const fn asked(&self) -> ProbedHosts {
+        self.asked
     }
 
     /// Returns `None` if `op` is another operation.
@@ -114,6 +147,8 @@ pub(super) struct ReachComparison {
     cut_off_since: Option<Instant>,
     /// Since when another node has reported silence, while this one gets replies.
     better_off_since: Option<Instant>,
+    /// Whether the last probe of [`ProbedHosts::Third`] has got no reply.
+    pub(super) lacks_third_hosts: bool,
 }
 
 impl ReachComparison {

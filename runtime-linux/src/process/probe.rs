@@ -92,8 +92,8 @@ impl SystemProbes for LinuxProbes {
         service::watch(name, report).await;
     }
 
-    fn client_network(virtual_ips: &[IpAddr], members: &[IpAddr]) -> Finding {
-        client_network::probe(virtual_ips, members)
+    fn client_network(virtual_ips: &[IpAddr], members: &[IpAddr], ignored: &[IpAddr]) -> Finding {
+        client_network::probe(virtual_ips, members, ignored)
             .unwrap_or_else(|error| Finding::Unable(error.to_string()))
     }
 

@@ -93,7 +93,11 @@ pub trait SystemProbes: Default + 'static {
     fn link_of(addr: IpAddr) -> Finding;
 
     /// Runs [`Probe::ClientNetwork`](havre_core::probe::Probe::ClientNetwork).
-    fn client_network(_virtual_ips: &[IpAddr], _members: &[IpAddr]) -> Finding {
+    fn client_network(
+        _virtual_ips: &[IpAddr],
+        _members: &[IpAddr],
+        _ignored: &[IpAddr],
+    ) -> Finding {
         Finding::Unable("this system cannot probe the clients' network".to_owned())
     }
 

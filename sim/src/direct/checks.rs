@@ -28,6 +28,8 @@ use crate::{
     plan::{CheckCommand, CheckStep, ClusterSetup},
 };
 
+const NETWORK_CHECKERS: [CheckerId; 2] =
+    [client_network::CHECKER, client_network::THIRD_HOSTS_CHECKER];
 /// The minimum and maximum duration of a probe, in microseconds.
 const PROBE_US: (u64, u64) = (150, 3_000);
 /// How long a machine stays powered off when its daemon reboots it.
@@ -95,9 +97,11 @@ impl DirectEngine<'_> {
 
     /// Returns what the checker `id` finds now.
     fn finding(&mut self, host: HostId, id: CheckerId) -> Finding {
-        if id == client_network::CHECKER {
+        if NETWORK_CHECKERS.contains(&id) {
+            let counts = |other| id == client_network::CHECKER || other == HostId::W;
             let is_up = |other: HostId| {
-                [HostId::R, HostId::C].contains(&other) || self.machines[other.index()].is_live()
+                [HostId::R, HostId::C].contains(&other)
+                    || counts(other) && self.machines[other.index()].is_live()
             };
             let replies = self.plan.setup.everybody().into_iter().any(|other| {
                 other != host
@@ -141,7 +145,7 @@ impl DirectEngine<'_> {
     /// Starts a probe for a checker. `limit_us` is the probe's timeout.
     pub(super) fn probe(&mut self, host: HostId, op: OpId, id: CheckerId, limit_us: Option<u64>) {
         // Other plans stand for systems without this probe, as the scenarios of release 0.3.0 do.
-        if id == client_network::CHECKER
+        if NETWORK_CHECKERS.contains(&id)
             && (self.plan.setup.unattended || self.plan.setup.site.is_some())
         {
             self.machines[host.index()].os.subjects.pending_probes.insert(op, id);

@@ -35,6 +35,8 @@ const CHANGE_RARITY: u64 = 8;
 const FARMS: u64 = 7;
 /// A plan whose seed is a multiple of this ends with a checker that cannot probe.
 const UNPROBED_RARITY: u64 = 12;
+/// In a plan whose seed is a multiple of this, a node finally reaches nobody but its peer.
+const ISOLATION_RARITY: u64 = 11;
 pub(super) const PROCESS: &str = "app";
 pub(super) const ROUTER: &str = "router";
 
@@ -54,6 +56,8 @@ enum SiteTrouble {
     Handicap,
     /// The clients' network fails for one node or for both, although the links stay up.
     ClientsAway,
+    /// One node reaches its peer, and nobody else.
+    Isolation,
     /// The checker cannot probe an application that works. No crash may follow, because a lone
     /// node could not notice it.
     Unprobed,
@@ -99,6 +103,9 @@ pub(super) fn plan(seed: u64) -> RunPlan {
     let gap_us = draw.pick(&[2, 5, 20]) * 1_000_000;
     super::add_faults(&kinds, at - FIRST_FAULT_US, gap_us, &setup, &mut draw, &mut steps);
     let mut over = super::last_at(&steps).max(at);
+    if seed.is_multiple_of(ISOLATION_RARITY) {
+        over = add(SiteTrouble::Isolation, over, &mut draw, &mut steps);
+    }
     if seed.is_multiple_of(UNPROBED_RARITY) {
         let next =
             draw.pick(&[StartsFail, Blackout, BusySwitchover, IdleLoss, Handicap, ClientsAway]);
@@ -219,6 +226,7 @@ fn add(
         SiteTrouble::OtherSettings => other_settings(draw, after),
         SiteTrouble::Unprobed => unprobed(draw, after),
         SiteTrouble::Handicap => handicap(draw, after),
+        SiteTrouble::Isolation => isolation(draw, after),
         SiteTrouble::ClientsAway => {
             let first = draw.pick(&HostId::DATA);
             for host in [first, first.other()].into_iter().take(draw.between(1, 2) as usize) {
@@ -292,6 +300,14 @@ fn handicap(draw: &mut DrawSequence, mut after: impl FnMut(Duration, PlanAction)
         after(Duration::ZERO, PlanAction::Cut { from: who, to, both: true, net });
     }
     after(span, PlanAction::HealAll);
+}
+
+fn isolation(draw: &mut DrawSequence, mut after: impl FnMut(Duration, PlanAction)) {
+    let (from, mut pause) = (Selector::Host(draw.pick(&HostId::DATA)), draw.millis(0, 30_000));
+    for to in [HostId::W, HostId::C, HostId::R].map(Selector::Host) {
+        after(std::mem::take(&mut pause), PlanAction::Cut { from, to, both: true, net: None });
+    }
+    after(draw.millis(10_000, 60_000), PlanAction::HealAll);
 }
 
 fn unprobed(draw: &mut DrawSequence, mut after: impl FnMut(Duration, PlanAction)) {

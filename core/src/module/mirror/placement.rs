@@ -21,6 +21,7 @@ use crate::{
         script,
         sequence::{ProcedureStep, RunningProcedure},
     },
+    mutant::{self, Mutant},
     status::{ClientSilence, Phase, State},
     time::Instant,
     wire::message::{
@@ -113,7 +114,25 @@ impl Mirror {
         self.compare_client_reach(now);
     }
 
+    /// Returns whether the peer may be the only host that this node reaches.
+    pub fn may_be_isolated(&self) -> bool {
+        self.reach.all_links
+            && !self.reach.witness
+            && self.summary().and_then(|it| it.fitness).is_some_and(|peer| peer.reaches_witness)
+    }
+
+    pub fn note_third_hosts(&mut self, now: Instant, reach: ClientReach) {
+        self.clients.lacks_third_hosts =
+            reach == ClientReach::Silence && !mutant::active(Mutant::ClientNetworkIgnored);
+        // The regular probes pause meanwhile, and would get the peer's reply.
+        if self.clients.own == ClientReach::Silence && self.may_be_isolated() {
+            self.clients.note(ClientReach::Replies);
+        }
+        self.compare_client_reach(now);
+    }
+
     pub(super) fn compare_client_reach(&mut self, now: Instant) {
+        self.clients.lacks_third_hosts &= self.may_be_isolated();
         let peer = self.summary().filter(|it| it.started).and_then(|it| it.fitness);
         self.clients.compare(now, peer.into_iter().map(|it| it.clients));
     }
@@ -179,7 +198,9 @@ impl Mirror {
     }
 
     fn is_gravely_handicapped(&self) -> bool {
-        self.clients.seems_cut_off() || self.storage.lack_of_room().is_some()
+        self.clients.seems_cut_off()
+            || self.clients.lacks_third_hosts
+            || self.storage.lack_of_room().is_some()
     }
 
     fn handicap_beside(&self, peer: ServingFitness) -> Option<String> {
@@ -188,6 +209,9 @@ impl Mirror {
         }
         if self.clients.seems_cut_off() {
             return Some(ClientSilence::ThisNode.problem());
+        }
+        if self.clients.lacks_third_hosts {
+            return Some("this node reaches neither the witness nor any host but its peer".into());
         }
         if (self.clients.own, peer.clients) == (ClientReach::Replies, ClientReach::Silence) {
             return None;

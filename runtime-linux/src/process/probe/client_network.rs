@@ -34,12 +34,20 @@ struct ProbedNetwork {
     /// The Ethernet addresses of the hosts that are not members. A reply from another address does
     /// not count, because a port in the wrong VLAN may lead to another machine with the same IP.
     known: BTreeMap<IpAddr, [u8; 6]>,
+    /// The Ethernet addresses of the ignored members, which also reply for their virtual IPs.
+    ignored: Vec<[u8; 6]>,
 }
 
-/// The networks, by this node's address on each.
-static NETWORKS: Mutex<BTreeMap<Ipv4Addr, ProbedNetwork>> = Mutex::new(BTreeMap::new());
+/// This node's address on a network, and the hosts that a probe ignores there.
+type ProbeKey = (Ipv4Addr, Vec<IpAddr>);
 
-pub(super) fn probe(virtual_ips: &[IpAddr], members: &[IpAddr]) -> io::Result<Finding> {
+static NETWORKS: Mutex<BTreeMap<ProbeKey, ProbedNetwork>> = Mutex::new(BTreeMap::new());
+
+pub(super) fn probe(
+    virtual_ips: &[IpAddr],
+    members: &[IpAddr],
+    ignored: &[IpAddr],
+) -> io::Result<Finding> {
     let mut netlink = Netlink::open(NetlinkFamily::Route)?;
     let machine = MachineNetwork::read(&mut netlink)?;
     let mut finding = Finding::Unable("no other member is on the clients' network".to_owned());
@@ -55,10 +63,17 @@ pub(super) fn probe(virtual_ips: &[IpAddr], members: &[IpAddr]) -> io::Result<Fi
             continue;
         }
         let mut networks = NETWORKS.lock().unwrap_or_else(PoisonError::into_inner);
-        let network = networks.entry(own_ip).or_default();
+        let network = networks.entry((own_ip, ignored.to_vec())).or_default();
         if network.last.is_none_or(|(at, _)| at.elapsed() >= SHARED_PERIOD) {
-            let listed = interface::neighbours(&mut netlink)?.into_iter();
-            let listed = listed.filter(|it| is_other(&it.addr) && !members.contains(&it.addr));
+            let listed = interface::neighbours(&mut netlink)?;
+            let of_ignored = listed.iter().filter(|it| ignored.contains(&it.addr));
+            network.ignored = of_ignored.map(|it| it.mac).collect();
+            hosts.retain(|it| !ignored.contains(it));
+            let listed = listed.iter().filter(|it| {
+                is_other(&it.addr)
+                    && !members.contains(&it.addr)
+                    && !network.ignored.contains(&it.mac)
+            });
             let listed = BTreeMap::from_iter(listed.map(|it| (it.addr, it.mac)));
             network.learn(&listed);
             let mut others = BTreeSet::from_iter(interface::gateways(&mut netlink)?);
@@ -70,6 +85,9 @@ pub(super) fn probe(virtual_ips: &[IpAddr], members: &[IpAddr]) -> io::Result<Fi
                     .extend(nearby(own_ip).filter(|it| is_other(it) && !virtual_ips.contains(it)));
             }
             hosts.extend(others.into_iter().filter(|it| !members.contains(it)));
+            if hosts.is_empty() {
+                continue;
+            }
             let replier = if nic.running { network.ask(nic, own_ip, &hosts)? } else { None };
             if replier.is_some_and(|it| members.contains(&it)) {
                 if network.last.is_some_and(|(_, replied)| !replied) {
@@ -145,6 +163,7 @@ impl ProbedNetwork {
                 && Instant::now() < end + SHARED_PERIOD
             {
                 if let Some((host, sender)) = arp::replier_to(frame, mac)
+                    && !self.ignored.contains(&sender)
                     && self.known.get(&host.into()).is_none_or(|known| *known == sender)
                 {
                     return Ok(Some(host.into()));
@@ -185,14 +204,16 @@ mod tests {
     }
 
     /// Returns whether a node whose only fellow member is silent finds the one host that replies.
-    fn finds_host(network: u8, host: u8, is_gateway: bool) -> bool {
+    /// With `is_peer`, that host is another address of the member, which is ignored.
+    fn finds_host(network: u8, host: u8, is_gateway: bool, is_peer: bool) -> bool {
         namespace::unshare(UnshareFlags::NEWNET).expect("root may create a network");
         let [own, peer, vip, host] = [1, 2, 100, host].map(|it| Ipv4Addr::new(10, 0, network, it));
         let route =
             if is_gateway { format!("ip route add default via {host}") } else { ":".into() };
         let script = format!(
             "ip link add own type veth peer name far && ip addr add {own}/24 dev own && \
-             ip link set own up && ip link set far up && {route}"
+             ip link set own up && ip link set far up && {route} && \
+             ip neighbour add {peer} lladdr 02:00:00:00:00:09 dev own"
         );
         assert!(Command::new("sh").args(["-c", &script]).status().expect("sh runs").success());
         let mut netlink = Netlink::open(NetlinkFamily::Route).expect("netlink opens");
@@ -207,8 +228,11 @@ mod tests {
                 }
             });
             let is_found = (0..5).any(|_| {
-                NETWORKS.lock().expect("no probe panics").entry(own).or_default().last = None;
-                probe(&[vip.into()], &[own.into(), peer.into()]).is_ok_and(|it| it == Finding::Up)
+                let members = [own.into(), peer.into()];
+                let ignored = if is_peer { &members[..] } else { &[] };
+                let key = (own, ignored.to_vec());
+                NETWORKS.lock().expect("no probe panics").entry(key).or_default().last = None;
+                probe(&[vip.into()], &members, ignored).is_ok_and(|it| it == Finding::Up)
             });
             is_over.store(true, Ordering::Relaxed);
             is_found
@@ -219,8 +243,16 @@ mod tests {
     fn a_node_without_neighbours_asks_its_gateway_or_searches_its_network() {
         need::root();
         need::programs(&["ip"]);
-        assert!(namespace::on_own_thread(|| finds_host(1, 250, true)));
-        assert!(namespace::on_own_thread(|| finds_host(2, 15, false)));
-        assert!(!namespace::on_own_thread(|| finds_host(3, 100, false)), "it is the virtual IP");
+        assert!(namespace::on_own_thread(|| finds_host(1, 250, true, false)));
+        assert!(namespace::on_own_thread(|| finds_host(2, 15, false, false)));
+        let finds_virtual_ip = namespace::on_own_thread(|| finds_host(3, 100, false, false));
+        assert!(!finds_virtual_ip);
+    }
+
+    #[test]
+    fn an_ignored_member_does_not_count_under_another_address() {
+        need::root();
+        need::programs(&["ip"]);
+        assert!(!namespace::on_own_thread(|| finds_host(4, 250, true, true)));
     }
 }
