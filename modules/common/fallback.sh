@@ -52,6 +52,17 @@ presume_good() {
     return 0
 }
 
+# Gives each link in the list $1 an empty target if it has none, and there is no good one to go back
+# to. A folder without kept files may be the mount point of a missing disk, so it stays as it is.
+fill_dangling_links() {
+    # shellcheck disable=SC2016 # for the inner shell
+    for_settings_files '[ -s "$good" ] || for kept in "${file%/*}"/.*.havre-*; do
+            ! [ -e "$kept" ] || : >>"$file"
+        done' "$(say "$1" | while IFS= read -r listed; do
+        ! [ -L "$listed" ] || [ -e "$listed" ] || say "$listed"
+    done)"
+}
+
 stop_attempt() {
     "${0%/*}/stop_prim" PRIM PRIM restart || "${0%/*}/stop_prim" force PRIM PRIM restart
 }

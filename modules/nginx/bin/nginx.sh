@@ -42,7 +42,8 @@ with_includes() {
             case $pattern in /*) ;; *) pattern=${NGINX_CONF%/*}/$pattern ;; esac
             (IFS=; for file in $pattern; do
                 unset IFS
-                ! [ -e "$file" ] || with_includes "$file" $(($2 - 1))
+                [ -e "$file" ] || [ -L "$file" ] || continue
+                with_includes "$file" $(($2 - 1))
             done)
         done
 }
