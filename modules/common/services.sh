@@ -236,7 +236,7 @@ idle_gate() {
     :
 }
 
-# A module for a specific application overrides the next eight functions in its application.sh.
+# A module for a specific application overrides the next nine functions in its application.sh.
 
 # Runs before the services start, when this node has the virtual IP and the data. May call `fail`.
 before_start() {
@@ -245,6 +245,11 @@ before_start() {
 
 # Prints the files from which the application reads its settings (see fallback.sh).
 settings_files() {
+    :
+}
+
+# Runs once before the first attempt to start, while the settings files are as they were edited.
+before_attempts() {
     :
 }
 

@@ -11,7 +11,7 @@ keep_installed redis-server redis valkey-server valkey
 # Prints the settings of the file $1 and of the files that it includes, up to $2 levels deep.
 # Only the password keeps its quotes.
 settings_of() {
-    [ "$2" -gt 0 ] || return 0
+    [ "$2" -gt 0 ] && [ -e "$1" ] || return 0
     sed 's/[[:space:]]*$//; s/^[[:space:]]*//; /^#/d; /^$/d' "$1" |
         sed "/^requirepass[[:space:]]/I!s/[\"']//g; s/\(\s\)\(\"\"\|''\)\$/\1/" |
         while read -r name value || [ -n "$name" ]; do
@@ -46,8 +46,31 @@ look_at_server() {
     DATA=$(setting dir /)
 }
 
-# Turns the lines that the server rejects into comments. An older file is no choice here, because a
-# lower maxmemory would evict keys. The last argument makes the server exit after reading the file.
+settings_files() {
+    ! look_at_server 2>/dev/null || with_includes "$REDIS_CONF" 8
+}
+
+before_attempts() {
+    look_at_server 2>/dev/null || return 0
+    EDITED_SETTINGS=$SETTINGS
+    # A limit may have been deleted, unless it is in a file that is missing.
+    ! settings_files | xargs -d '\n' ls >/dev/null 2>&1 ||
+        EDITED_SETTINGS=$(printf '%s\n' 'maxmemory 0' 'maxmemory-policy noeviction' "$SETTINGS")
+}
+
+# Carries settings over from the edited files to the last good ones. The server may have run with
+# them, and an older value could evict keys or shut clients out.
+keep_edited_settings() {
+    for entry in maxmemory=0 maxmemory-policy=noeviction databases=16 requirepass=; do
+        kept=${entry%=*}
+        latest=$(SETTINGS=$EDITED_SETTINGS setting "$kept")
+        [ -z "$latest" ] || [ "$latest" = "$(setting "$kept" "${entry#*=}")" ] ||
+            change_setting "$kept" "$latest"
+    done
+}
+
+# Turns the lines that the server rejects into comments, which keeps the rest of an edit. The last
+# argument makes the server exit after reading the file.
 repair_settings() {
     look_at_server 2>/dev/null || return
     is_repaired=no
@@ -64,8 +87,9 @@ repair_settings() {
 
 # Prints the file $1 and the files that it includes, up to $2 levels deep.
 with_includes() {
-    [ -f "$1" ] && [ "$2" -gt 0 ] || return 0
+    case $1 in *[*?[]*) [ -e "$1" ] || return 0 ;; esac
     say "$1"
+    [ -f "$1" ] && [ "$2" -gt 1 ] || return 0
     tr -d "\r\"'" <"$1" | sed -n 's/^\s*include\s\+//p' | while read -r pattern; do
         (IFS=; for file in $pattern; do unset IFS; with_includes "$file" $(($2 - 1)); done)
     done
@@ -224,6 +248,7 @@ continue_from_snapshot() {
 # snapshot without keys is smaller than 97 bytes.
 before_start() {
     look_at_server || return 0
+    [ -z "${IS_FALLBACK:-}" ] || keep_edited_settings
     restore_settings
     reclaim_links "$DATA/$(setting appenddirname appendonlydir)"
     insist_on_replicated "$DATA"
