@@ -106,8 +106,8 @@ const ON_LINUX: &[KnownApplication] = &[
         about: words::about_database,
         mode: ServiceMode::Mirror,
         template: template!(
-            "postgresql": "check_answer", "fallback.sh", "links.sh", "postgresql.sh",
-            "start_prim", "stop_prim"
+            "postgresql": "check_answer", "clients.sh", "fallback.sh", "links.sh",
+            "postgresql.sh", "start_prim", "stop_prim"
         ),
         questions: &[
             ADDRESS,

@@ -30,6 +30,7 @@ const COMMON: &str = include_str!("../../../modules/common/common.sh");
 const SERVICES: &str = include_str!("../../../modules/common/services.sh");
 const LINKS: &str = include_str!("../../../modules/common/links.sh");
 const FALLBACK: &str = include_str!("../../../modules/common/fallback.sh");
+const CLIENTS: &str = include_str!("../../../modules/postgresql/bin/clients.sh");
 const FUNCTIONS: &str = include_str!("../../../modules/postgresql/bin/postgresql.sh");
 const PRESTART: &str = include_str!("../../../modules/postgresql/bin/prestart");
 const START: &str = include_str!("../../../modules/postgresql/bin/start_prim");
@@ -91,6 +92,7 @@ impl PostgreSql {
             ("services.sh", SERVICES.to_owned()),
             ("links.sh", LINKS.to_owned()),
             ("fallback.sh", FALLBACK.to_owned()),
+            ("clients.sh", CLIENTS.to_owned()),
             ("postgresql.sh", format!("{places}{FUNCTIONS}")),
             ("prestart", PRESTART.to_owned()),
             ("start_prim", START.to_owned()),

@@ -154,6 +154,78 @@ fn nginx_keeps_edits_that_need_each_other_and_gets_a_renamed_file_back() {
 }
 
 #[test]
+fn nginx_starts_although_a_linked_site_is_broken_or_renamed() {
+    havre_harness::need::programs(&["setpriv"]);
+    let node = CheckedNode::new(&[("nginx", "")]);
+    let script = r#". "${0%/*}/nginx.sh"; . "${0%/*}/services.sh"; . "${0%/*}/links.sh"
+        . "${0%/*}/fallback.sh"; stop_attempt() { :; }; cd "$SAFEUSERVAR"; eval "$EDIT"
+        start() {
+            fill_dangling_links "$(configuration_files)"
+            served=$(cat enabled/* 2>/dev/null) && [ "${served#*typo}" = "$served" ]
+        }
+        (start_or_fall_back start "$(configuration_files)") && echo error: $(cat enabled/*)"#;
+    node.write("nginx.conf", "include enabled/*;");
+    for edit in [
+        "mkdir enabled sites; echo usual >sites/main; ln -s ../sites/main enabled",
+        "echo typo >sites/new; ln -s ../sites/new enabled",
+        "ln -s ../sites/misspelt enabled",
+        "mv sites/main sites/renamed",
+    ] {
+        let variables = [("NGINX_CONF", &*node.path("nginx.conf")), ("EDIT", edit)];
+        assert_eq!(node.refusals("nginx", script, &variables), "error: usual\n", "{edit}");
+    }
+}
+
+#[test]
+fn redis_goes_back_to_its_last_good_files_but_keeps_its_memory_limit() {
+    havre_harness::need::programs(&["setpriv"]);
+    let node = CheckedNode::new(&[]);
+    let script = r#". "${0%/*}/services.sh"; stop_attempt() { :; }; cd "$SAFEUSERVAR"
+        server_commands() { echo "redis-server $SAFEUSERVAR/redis.conf"; }
+        start() { before_start; look_at_server; [ -e more ] && [ "$(setting logfile)" = usual ]; }
+        eval "$EDIT"; before_attempts
+        (start_or_fall_back start "$(settings_files)") && look_at_server &&
+            echo "error: $(setting maxmemory 0)""#;
+    let [data, more] = ["data", "more"].map(|name| node.path(name));
+    node.write("redis.conf", &format!("dir {data}\ninclude {more}\n"));
+    node.write("more", "logfile usual\nmaxmemory 1gb\n");
+    for (edit, limit) in [
+        ("", "1gb"),
+        ("sed -i 's/usual/typo/; s/1gb/2gb/' more", "2gb"),
+        ("mv more renamed", "2gb"),
+        ("echo logfile typo >more", "0"),
+    ] {
+        let output = node.refusals("redis", script, &[("EDIT", edit)]);
+        assert_eq!(output, format!("error: {limit}\n"), "{edit}");
+    }
+}
+
+#[test]
+fn postgresql_takes_the_last_primarys_client_rules_unless_its_own_were_edited() {
+    let node = CheckedNode::new(&[("pg_ctl", "")]);
+    let run = |name: &str, commands: &str| {
+        let script = r#"PGOWNER=$(id -un) PGBIN=$SAFEUSERVAR PGDATA=$DIRECTORY
+            SAFEUSERVAR=$SAFEUSERVAR/$NODE; PGCONF=$SAFEUSERVAR/postgresql.conf
+            . "${0%/*}/postgresql.sh"; . "${0%/*}/clients.sh"; mkdir -p "$SAFEUSERVAR"
+            eval "$COMMANDS"; echo "error: $(cat "$RULES")""#;
+        let output = node.refusals("postgresql", script, &[("NODE", name), ("COMMANDS", commands)]);
+        output.trim_start_matches("error: ").trim_end().to_owned()
+    };
+    let start = |name| run(name, "adopt_rules; publish_rules");
+    let checksums = || ["a", "b"].map(|name| run(name, "echo error: $(remote_rules); exit"));
+    for name in ["a", "b"] {
+        run(name, r#"echo "host first" >"$RULES"; note_agreement"#);
+    }
+    run("a", r#"echo "host second" >"$RULES"; publish_rules"#);
+    assert_eq!(checksums()[0], checksums()[1], "a failover would keep the rules");
+    assert_eq!(start("b"), "host second");
+
+    run("a", r#"echo "host third" >"$RULES""#);
+    assert_ne!(checksums()[0], checksums()[1]);
+    assert_eq!([start("a"), start("b")], ["host third", "host third"]);
+}
+
+#[test]
 fn only_an_edit_that_prevents_the_start_is_taken_back() {
     havre_harness::need::programs(&["setpriv"]);
     let node = CheckedNode::new(&[]);
