@@ -109,6 +109,10 @@ impl DirectEngine<'_> {
                     && self.net.is_open(0, host, other)
                     && self.net.is_open(0, other, host)
             });
+            if !replies && id == client_network::THIRD_HOSTS_CHECKER {
+                // Count the lost request as a hit of the fault.
+                self.net.send(self.now, 0, host, HostId::R);
+            }
             return if replies { Finding::Up } else { Finding::Down("simulated".into()) };
         }
         let Some(checker) = self.checker(id) else { return Finding::Unable("unknown".into()) };
