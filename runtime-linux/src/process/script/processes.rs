@@ -26,6 +26,9 @@ use super::mount::mount_point;
 pub(super) const MARKER: &str = "HAVRE_SCRIPTS";
 /// How long killed processes may take to exit.
 const DEATH_LIMIT: Duration = Duration::from_secs(10);
+/// How often the processes are listed and killed. Listing has no time limit of its own, because it
+/// waits for any process of the machine whose memory is locked.
+const ROUNDS_MAX: u32 = 1_000;
 const POLL: Duration = Duration::from_millis(2);
 
 /// Tracks the processes that a module's scripts have started.
@@ -80,14 +83,19 @@ impl ProcessTracker {
     /// If a process is blocked on a hung disk, it exits only when the disk responds. New scripts,
     /// such as `stop_prim force`, may start during that wait. They are not killed.
     pub(super) fn kill(&self) -> io::Result<u32> {
-        let begun = Instant::now();
-        let mut killed: BTreeSet<i32> = BTreeSet::new();
+        self.kill_within(DEATH_LIMIT)
+    }
+
+    pub(super) fn kill_within(&self, limit: Duration) -> io::Result<u32> {
+        let (mut killed, mut rounds) = (BTreeSet::new(), 0..ROUNDS_MAX);
         // Repeat, because a process may fork while the list is being read. A process that has
         // received SIGKILL can no longer fork.
         while let living = self.living()?
             && !living.is_subset(&killed)
-            && begun.elapsed() <= DEATH_LIMIT
         {
+            if rounds.next().is_none() {
+                return Err(io::Error::other(format!("processes {living:?} keep forking")));
+            }
             if let Self::Group(path) = self {
                 let _ = fs::write(path.join("cgroup.kill"), "1");
             }
@@ -98,14 +106,15 @@ impl ProcessTracker {
             killed.extend(living);
         }
         let count = u32::try_from(killed.len()).unwrap_or(u32::MAX);
+        let begun = Instant::now();
         loop {
             killed.retain(|pid| ProcessStatus::read(*pid).is_some_and(|process| !process.ended));
-            if begun.elapsed() > DEATH_LIMIT {
+            if killed.is_empty() {
+                return Ok(count);
+            } else if begun.elapsed() > limit {
                 let text =
                     format!("processes {killed:?} cannot be killed: inspect them with `ps -l`");
                 return Err(io::Error::other(text));
-            } else if killed.is_empty() {
-                return Ok(count);
             }
             std::thread::sleep(POLL);
         }

@@ -220,6 +220,16 @@ fn a_background_program_is_found_without_control_groups_too() {
 }
 
 #[test]
+fn processes_are_killed_even_if_listing_them_outlasts_the_limit() {
+    let module = Module::new(DAEMON);
+    assert_eq!(module.run(None), ScriptEnd::Exited(0));
+    let _ = module.scripts.tracker.kill_within(Duration::ZERO);
+    assert_dies(fs::read_to_string(module.root().join("pid")).expect("it was written").trim());
+    module.scripts.kill().expect("its children die too");
+    assert_eq!(module.scripts.tracker.kill_within(Duration::ZERO).expect("nothing is left"), 0);
+}
+
+#[test]
 fn a_flood_of_output_neither_blocks_the_script_nor_is_kept() {
     let module = Module::new("#!/bin/sh\nseq 1 200000\n");
     assert_eq!(module.run(Some(Duration::from_secs(30))), ScriptEnd::Exited(0));
