@@ -145,6 +145,7 @@ pub struct Module {
     kind: MirrorOrFarm,
     watch: ModuleChecks,
     clients: ClientNetworkProbes,
+    third_hosts: ClientNetworkProbes,
 }
 
 impl Module {
@@ -175,24 +176,21 @@ impl Module {
         let watch = ModuleChecks::new(NumberedModule { id, setup }, &links, beginning, now);
         // The module is not started yet and requests no effects, so the output can be dropped.
         watch.introduce(now, &mut kind, &mut Out::new());
-        let clients = ClientNetworkProbes::new(
-            NumberedModule { id, setup },
-            cluster,
-            beginning.last_number,
-            now,
-        );
-        Self { kind, watch, clients }
+        let [clients, third_hosts] = [ProbedHosts::Any, ProbedHosts::Third].map(|hosts| {
+            let module = NumberedModule { id, setup };
+            ClientNetworkProbes::new(hosts, module, cluster, beginning.last_number, now)
+        });
+        Self { kind, watch, clients, third_hosts }
     }
 
     fn next_network_probe(&self) -> Option<Instant> {
-        self.clients.deadline(self.hosts_to_probe()).filter(|_| self.shown().0 != State::Stop)
+        self.clients.deadline().filter(|_| self.shown().0 != State::Stop)
     }
 
-    fn hosts_to_probe(&self) -> ProbedHosts {
-        match &self.kind {
-            MirrorOrFarm::Mirror(pair) if pair.may_be_isolated() => ProbedHosts::Third,
-            MirrorOrFarm::Mirror(_) | MirrorOrFarm::Farm(_) => ProbedHosts::Any,
-        }
+    fn next_third_hosts_probe(&self) -> Option<Instant> {
+        let MirrorOrFarm::Mirror(pair) = &self.kind else { return None };
+        let is_due = pair.may_be_isolated() && self.shown().0 != State::Stop;
+        self.third_hosts.deadline().filter(|_| is_due)
     }
 
     /// Returns the summary of a mirror for heartbeats, or `None` for a farm.
@@ -378,14 +376,17 @@ impl Machine for Module {
     type Action = Effect;
 
     fn handle(&mut self, now: Instant, input: ModuleInput, out: &mut Out<Effect>) {
-        let Self { kind, watch, clients } = self;
+        let Self { kind, watch, clients, third_hosts } = self;
+        if let (ModuleInput::Completed(op, outcome), MirrorOrFarm::Mirror(pair)) =
+            (&input, &mut *kind)
+            && let Some(reach) = third_hosts.completed(now, *op, outcome)
+        {
+            return pair.note_third_hosts(now, reach);
+        }
         if let ModuleInput::Completed(op, outcome) = &input
             && let Some(reach) = clients.completed(now, *op, outcome)
         {
             return match kind {
-                MirrorOrFarm::Mirror(pair) if clients.asked() == ProbedHosts::Third => {
-                    pair.note_third_hosts(now, reach);
-                }
                 MirrorOrFarm::Mirror(pair) => pair.note_client_reach(now, reach),
                 MirrorOrFarm::Farm(farm) => farm.note_client_reach(reach),
             };
@@ -433,7 +434,10 @@ impl Machine for Module {
         watch.settle(now, kind, out);
         watch.handle_timeout(now, kind, out);
         if due(self.next_network_probe()) {
-            self.clients.send(self.hosts_to_probe(), out);
+            self.clients.send(out);
+        }
+        if due(self.next_third_hosts_probe()) {
+            self.third_hosts.send(out);
         }
     }
 
@@ -442,6 +446,7 @@ impl Machine for Module {
             MirrorOrFarm::Mirror(pair) => pair.deadline(),
             MirrorOrFarm::Farm(farm) => farm.deadline(),
         };
-        earliest(kind, earliest(self.watch.deadline(), self.next_network_probe()))
+        let probe = earliest(self.next_network_probe(), self.next_third_hosts_probe());
+        earliest(kind, earliest(self.watch.deadline(), probe))
     }
 }

@@ -5,8 +5,8 @@
 //! its heartbeats. Silence alone proves nothing, because the whole network may be down. A node is
 //! *cut off* only if it gets no reply while another node does.
 //!
-//! A mirror's node may also reach its peer and nobody else. It asks the third hosts as soon as only
-//! the peer reaches the witness, so a firewall before the witness moves nothing.
+//! A mirror's node may also reach its peer and nobody else. While it lacks the witness, it also
+//! asks the third hosts alone, so that a dead witness or a firewall before it moves nothing.
 //!
 //! Source: docs/adr/0030-protection-without-staff.md
 
@@ -39,6 +39,7 @@ const LASTING: Duration = Duration::from_secs(10);
 /// The verdict changes after this many probes in a row, so a single lost one raises no alarm.
 const SILENCES_MIN: u32 = 2;
 const OP_BIT: u64 = 1 << 45;
+const THIRD_HOSTS_BIT: u64 = 1 << 44;
 
 /// Whose reply a probe accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,17 +49,15 @@ pub(super) enum ProbedHosts {
     Third,
 }
 
-/// Sends the probes of one module.
+/// Sends one kind of probe for one module.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct ClientNetworkProbes {
     module: ModuleId,
     virtual_ips: Vec<IpAddr>,
     nodes: Vec<IpAddr>,
     witness: Option<IpAddr>,
-    /// Whether the node probes although nothing is suspected.
-    is_regular: bool,
-    /// What the last probe has asked.
-    asked: ProbedHosts,
+    is_needed: bool,
+    hosts: ProbedHosts,
     number: u64,
     /// `None` while a probe runs.
     next: Option<Instant>,
@@ -66,6 +65,7 @@ pub(super) struct ClientNetworkProbes {
 
 impl ClientNetworkProbes {
     pub(super) fn new(
+        hosts: ProbedHosts,
         module: NumberedModule<'_>,
         cluster: &ClusterConfig,
         last_number: u64,
@@ -76,8 +76,8 @@ impl ClientNetworkProbes {
             virtual_ips: Vec::new(),
             nodes: Vec::new(),
             witness: None,
-            is_regular: false,
-            asked: ProbedHosts::Any,
+            is_needed: false,
+            hosts,
             number: last_number,
             next: Some(now),
         };
@@ -93,31 +93,29 @@ impl ClientNetworkProbes {
         self.nodes = nodes.filter_map(|node| node.addr.parse().ok()).collect();
         self.witness = cluster.witness.as_ref().and_then(|witness| witness.addr.parse().ok());
         // With one network, the heartbeats themselves reveal a dead interface.
-        self.is_regular = cluster.lans.len() > 1 && config.service.mode != ServiceMode::Light;
+        self.is_needed = (cluster.lans.len() > 1 || self.hosts == ProbedHosts::Third)
+            && !self.virtual_ips.is_empty()
+            && config.service.mode != ServiceMode::Light;
     }
 
-    pub(super) fn deadline(&self, hosts: ProbedHosts) -> Option<Instant> {
-        let is_needed = self.is_regular || hosts == ProbedHosts::Third;
-        self.next.filter(|_| is_needed && !self.virtual_ips.is_empty())
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.next.filter(|_| self.is_needed)
     }
 
     fn op(&self) -> OpId {
-        OpId(u64::from(self.module.0) << 48 | OP_BIT | self.number)
+        let kind = if self.hosts == ProbedHosts::Third { THIRD_HOSTS_BIT } else { 0 };
+        OpId(u64::from(self.module.0) << 48 | OP_BIT | kind | self.number)
     }
 
-    pub(super) fn send(&mut self, hosts: ProbedHosts, out: &mut Out<Effect>) {
-        let (checker, ignored) = match hosts {
+    pub(super) fn send(&mut self, out: &mut Out<Effect>) {
+        let (checker, ignored) = match self.hosts {
             ProbedHosts::Any => (CHECKER, Vec::new()),
             ProbedHosts::Third => (THIRD_HOSTS_CHECKER, self.nodes.clone()),
         };
         let members = self.nodes.iter().copied().chain(self.witness).collect();
         let what = Probe::ClientNetwork { virtual_ips: self.virtual_ips.clone(), members, ignored };
-        (self.number, self.next, self.asked) = (self.number + 1, None, hosts);
+        (self.number, self.next) = (self.number + 1, None);
         out.push(Effect::Probe { op: self.op(), module: self.module, checker, what, limit: None });
-    }
-
-    pub(super) const fn asked(&self) -> ProbedHosts {
-        self.asked
     }
 
     /// Returns `None` if `op` is another operation.
@@ -147,8 +145,8 @@ pub(super) struct ReachComparison {
     cut_off_since: Option<Instant>,
     /// Since when another node has reported silence, while this one gets replies.
     better_off_since: Option<Instant>,
-    /// Whether the last probe of [`ProbedHosts::Third`] has got no reply.
-    pub(super) lacks_third_hosts: bool,
+    /// The result of the last probe of [`ProbedHosts::Third`], while such probes run.
+    pub(super) third_hosts: ClientReach,
 }
 
 impl ReachComparison {

@@ -198,6 +198,8 @@ pub struct ServingFitness {
     pub reaches_witness: bool,
     pub clients: ClientReach,
     pub witness: Option<WitnessSighting>,
+    /// Whether a host besides the nodes replies. The sender asks only while it lacks the witness.
+    pub reaches_third_hosts: bool,
 }
 
 /// What a node expects of a start of the application on itself.

@@ -56,7 +56,7 @@ enum SiteTrouble {
     Handicap,
     /// The clients' network fails for one node or for both, although the links stay up.
     ClientsAway,
-    /// One node reaches its peer, and nobody else.
+    /// One node reaches its peer, and nobody else. The peer may lose the witness too.
     Isolation,
     /// The checker cannot probe an application that works. No crash may follow, because a lone
     /// node could not notice it.
@@ -303,9 +303,14 @@ fn handicap(draw: &mut DrawSequence, mut after: impl FnMut(Duration, PlanAction)
 }
 
 fn isolation(draw: &mut DrawSequence, mut after: impl FnMut(Duration, PlanAction)) {
-    let (from, mut pause) = (Selector::Host(draw.pick(&HostId::DATA)), draw.millis(0, 30_000));
+    let host = draw.pick(&HostId::DATA);
+    let (from, mut pause) = (Selector::Host(host), draw.millis(0, 30_000));
     for to in [HostId::W, HostId::C, HostId::R].map(Selector::Host) {
         after(std::mem::take(&mut pause), PlanAction::Cut { from, to, both: true, net: None });
+    }
+    if draw.one_in(2) {
+        let (from, to) = (Selector::Host(host.other()), Selector::Host(HostId::W));
+        after(draw.millis(0, 10_000), PlanAction::Cut { from, to, both: true, net: None });
     }
     after(draw.millis(10_000, 60_000), PlanAction::HealAll);
 }

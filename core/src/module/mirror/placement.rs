@@ -118,21 +118,26 @@ impl Mirror {
     pub fn may_be_isolated(&self) -> bool {
         self.reach.all_links
             && !self.reach.witness
-            && self.summary().and_then(|it| it.fitness).is_some_and(|peer| peer.reaches_witness)
+            && self.summary().is_some_and(|peer| peer.fitness.is_some())
+    }
+
+    /// Returns whether it is so, while the peer reaches the witness or another host.
+    fn is_isolated(&self) -> bool {
+        let peer = self.summary().and_then(|it| it.fitness);
+        self.clients.third_hosts == ClientReach::Silence
+            && peer.is_some_and(|it| it.reaches_witness || it.reaches_third_hosts)
+            && !mutant::active(Mutant::ClientNetworkIgnored)
     }
 
     pub fn note_third_hosts(&mut self, now: Instant, reach: ClientReach) {
-        self.clients.lacks_third_hosts =
-            reach == ClientReach::Silence && !mutant::active(Mutant::ClientNetworkIgnored);
-        // The regular probes pause meanwhile, and would get the peer's reply.
-        if self.clients.own == ClientReach::Silence && self.may_be_isolated() {
-            self.clients.note(ClientReach::Replies);
-        }
+        self.clients.third_hosts = reach;
         self.compare_client_reach(now);
     }
 
     pub(super) fn compare_client_reach(&mut self, now: Instant) {
-        self.clients.lacks_third_hosts &= self.may_be_isolated();
+        if !self.may_be_isolated() {
+            self.clients.third_hosts = ClientReach::Unknown;
+        }
         let peer = self.summary().filter(|it| it.started).and_then(|it| it.fitness);
         self.clients.compare(now, peer.into_iter().map(|it| it.clients));
     }
@@ -183,6 +188,7 @@ impl Mirror {
             reaches_witness: self.reach.witness,
             witness: self.reach.sighting,
             clients: self.clients.own,
+            reaches_third_hosts: self.clients.third_hosts == ClientReach::Replies,
         }
     }
 
@@ -198,9 +204,7 @@ impl Mirror {
     }
 
     fn is_gravely_handicapped(&self) -> bool {
-        self.clients.seems_cut_off()
-            || self.clients.lacks_third_hosts
-            || self.storage.lack_of_room().is_some()
+        self.clients.seems_cut_off() || self.is_isolated() || self.storage.lack_of_room().is_some()
     }
 
     fn handicap_beside(&self, peer: ServingFitness) -> Option<String> {
@@ -210,7 +214,7 @@ impl Mirror {
         if self.clients.seems_cut_off() {
             return Some(ClientSilence::ThisNode.problem());
         }
-        if self.clients.lacks_third_hosts {
+        if self.is_isolated() {
             return Some("this node reaches neither the witness nor any host but its peer".into());
         }
         if (self.clients.own, peer.clients) == (ClientReach::Replies, ClientReach::Silence) {
