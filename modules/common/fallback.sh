@@ -3,7 +3,7 @@
 # edit may be replicated, or on the only node that is left. Source this file after services.sh and
 # links.sh.
 #
-# These files lie beside the settings file NAME:
+# A symbolic link and its target are two settings files. These files lie beside the file NAME:
 #   .NAME.havre-good    the file at the last successful start; empty if it did not exist
 #   .NAME.havre-edit    the edited file, while the good one is tried; empty if it was deleted
 #   .NAME.havre-failed  the edited file, once it is known to prevent the start
@@ -14,53 +14,61 @@ SETTINGS_FAILURE_S=60
 # Runs the commands $1 as the folder's owner for each file in the list $2.
 for_settings_files() {
     say "$2" | while IFS= read -r listed; do
-        listed=$(realpath -qm -- "$listed") || continue
+        [ -n "$listed" ] || continue
         # shellcheck disable=SC2016 # for the inner shell
         as_owner_of "${listed%/*}/." sh -c 'file=$0 good=${0%/*}/.${0##*/}.havre-good
             edit=${good%good}edit failed=${good%good}failed
-            is_good() { if [ -s "$good" ]; then cmp -s -- "$good" "$file"; else ! [ -s "$file" ]; fi; }
-            copy() { cp -pfT -- "$1" "$good.new" && sync "$good.new" && mv -fT -- "$good.new" "$2"; }
+            exists() { [ -L "$1" ] || [ -e "$1" ]; }
+            is_filled() { [ -L "$1" ] || [ -s "$1" ]; }
+            make_empty() { rm -f -- "$1" && : >"$1"; }
+            is_good() {
+                if [ -L "$good" ] || [ -L "$file" ]; then
+                    [ "$(readlink -- "$good")" = "$(readlink -- "$file")" ]
+                elif [ -s "$good" ]; then cmp -s -- "$good" "$file"
+                else ! [ -s "$file" ]; fi
+            }
+            copy() {
+                rm -f -- "$good.new" && cp -PpT -- "$1" "$good.new" &&
+                    { [ -L "$1" ] || sync "$good.new"; } && mv -fT -- "$good.new" "$2"
+            }
             '"$1" "$listed" </dev/null
     done
 }
 
 # shellcheck disable=SC2016 # for the inner shell
 {
-    KEEP_GOOD='if ! [ -s "$file" ]; then [ -e "$good" ] && is_good || : >"$good"
-        elif ! is_good; then copy "$file" "$good"; fi'
-    LIST_GOOD='! [ -e "$good" ] || echo "$good"'
-    LIST_LEFT='! [ -e "$edit" ] || printf "%s\n" "$file"'
-    LIST_DELETED='[ -s "$edit" ] || echo "$edit"'
-    LIST_NEW='! [ -s "$edit" ] || [ -s "$good" ] || echo "$edit"'
+    KEEP_GOOD='if [ -e "$file" ] && is_filled "$file"; then is_good || copy "$file" "$good"
+        elif is_filled "$good" || ! exists "$good"; then make_empty "$good"; fi'
+    LIST_GOOD='! exists "$good" || echo "$good"'
+    LIST_LEFT='! exists "$edit" || printf "%s\n" "$file"'
+    LIST_DELETED='is_filled "$edit" || echo "$edit"'
+    LIST_NEW='! is_filled "$edit" || is_filled "$good" || echo "$edit"'
     LIST_EDITED='is_good || printf "%s\n" "$file"'
-    TRY_GOOD='if [ -e "$file" ]; then mv -fT -- "$file" "$edit"; else : >"$edit"; fi &&
-        { ! [ -s "$good" ] || copy "$good" "$file"; }'
-    PUT_EDIT_BACK='if [ -s "$edit" ]; then mv -fT -- "$edit" "$file"
-        elif [ -e "$edit" ]; then rm -f -- "$file" "$edit"; fi'
-    GIVE_EDIT_UP='[ -e "$edit" ] && mv -fT -- "$edit" "$failed" || exit
+    TRY_GOOD='if exists "$file"; then mv -fT -- "$file" "$edit"; else make_empty "$edit"; fi &&
+        { ! is_filled "$good" || copy "$good" "$file"; }'
+    PUT_EDIT_BACK='if is_filled "$edit"; then mv -fT -- "$edit" "$file"
+        elif exists "$edit"; then rm -f -- "$file" "$edit"; fi'
+    GIVE_EDIT_UP='exists "$edit" && mv -fT -- "$edit" "$failed" || exit
         sync "${file%/*}"
         echo "warning: $file prevented the start, so the version that last started is back." \
             "The edited file is $failed"'
 }
 
+# Prints the real path of each file in the list $1. For a link, also prints the link's own.
+with_targets() {
+    say "$1" | while IFS= read -r listed; do
+        ! [ -L "$listed" ] || say "$(realpath -m -- "$(dirname -- "$listed")")/${listed##*/}"
+        realpath -qm -- "$listed"
+    done
+}
+
 # Takes the local files in the list $1 for good, if the application has never started on this node.
 presume_good() {
-    set -- "$(say "$1" | while IFS= read -r listed; do
-        [ -z "$listed" ] || is_replicated "$listed" || say "$listed"
+    set -- "$(with_targets "$1" | while IFS= read -r listed; do
+        is_replicated "${listed%/*}/" || say "$listed"
     done)"
     [ -n "$(for_settings_files "$LIST_GOOD" "$1")" ] || for_settings_files "$KEEP_GOOD" "$1"
     return 0
-}
-
-# Gives each link in the list $1 an empty target if it has none, and there is no good one to go back
-# to. A folder without kept files may be the mount point of a missing disk, so it stays as it is.
-fill_dangling_links() {
-    # shellcheck disable=SC2016 # for the inner shell
-    for_settings_files '[ -s "$good" ] || for kept in "${file%/*}"/.*.havre-*; do
-            ! [ -e "$kept" ] || : >>"$file"
-        done' "$(say "$1" | while IFS= read -r listed; do
-        ! [ -L "$listed" ] || [ -e "$listed" ] || say "$listed"
-    done)"
 }
 
 stop_attempt() {
@@ -69,7 +77,7 @@ stop_attempt() {
 
 # Starts the application with the function $1, which may call `fail`. $2 lists its settings files.
 start_or_fall_back() {
-    set -- "$1" "$(with_missing_files "$2")"
+    set -- "$1" "$(with_missing_files "$(with_targets "$2")")"
     for_settings_files "$PUT_EDIT_BACK" "$2"
     began=$(seconds_since_boot)
     if ! ("$1"); then
@@ -93,7 +101,8 @@ with_missing_files() {
     # shellcheck disable=SC2016 # for the inner shell
     for_settings_files 'for kept in "${file%/*}"/.*.havre-good "${file%/*}"/.*.havre-edit; do
             name=${kept##*/.} && file=${kept%/*}/${name%.havre-*}
-            ! [ -s "$kept" ] || [ -e "$file" ] || printf "%s\n" "$file"
+            ! is_filled "$kept" || exists "$file" || printf "%s\n" "$file"
+            ! [ -L "$kept" ] || realpath -qm -- "$kept"
         done' "$1" | sort -u
 }
 

@@ -20,12 +20,14 @@ NGINX_STOP_LIMIT_S=${NGINX_STOP_LIMIT_S:-30}
 command -v "$NGINX" >/dev/null || fail "there is no $NGINX: install nginx on both nodes"
 
 # Prints the PID of nginx's master process, if it runs on this node. Also checks the executable,
-# because after a reboot the PID may belong to another program.
+# because after a reboot the PID may belong to another program. If an edit has moved the PID file,
+# the master is found by the title that start_prim has given it.
 server_pid() {
-    [ -r "$NGINX_PID" ] || return 1
-    named=$(cat "$NGINX_PID")
-    case $(readlink "/proc/$named/exe") in */nginx | */nginx\ *) ;; *) return 1 ;; esac
-    printf '%s\n' "$named"
+    named=$(cat "$NGINX_PID" 2>/dev/null)
+    case $(readlink "/proc/$named/exe") in
+        */nginx | */nginx\ *) printf '%s\n' "$named" ;;
+        *) pgrep --ns $$ --nslist net -of "^nginx: master .* SAFEMODULE=${SAFEMODULE:-nginx};" ;;
+    esac
 }
 
 # Prints NGINX_CONF and the files that it includes.
