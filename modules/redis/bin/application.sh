@@ -9,11 +9,11 @@
 keep_installed redis-server redis valkey-server valkey
 
 # Prints the settings of the file $1 and of the files that it includes, up to $2 levels deep.
-# Only the password keeps its quotes.
+# Only passwords keep their quotes.
 settings_of() {
     [ "$2" -gt 0 ] && [ -e "$1" ] || return 0
     sed 's/[[:space:]]*$//; s/^[[:space:]]*//; /^#/d; /^$/d' "$1" |
-        sed "/^requirepass[[:space:]]/I!s/[\"']//g; s/\(\s\)\(\"\"\|''\)\$/\1/" |
+        sed "/^\(requirepass\|user\)[[:space:]]/I!s/[\"']//g; s/\(\s\)\(\"\"\|''\)\$/\1/" |
         while read -r name value || [ -n "$name" ]; do
             if [ "$name" = include ]; then
                 (IFS=; for file in $value; do unset IFS; settings_of "$file" $(($2 - 1)); done)
@@ -53,20 +53,34 @@ settings_files() {
 before_attempts() {
     look_at_server 2>/dev/null || return 0
     EDITED_SETTINGS=$SETTINGS
-    # A limit may have been deleted, unless it is in a file that is missing.
-    ! settings_files | xargs -d '\n' ls >/dev/null 2>&1 ||
-        EDITED_SETTINGS=$(printf '%s\n' 'maxmemory 0' 'maxmemory-policy noeviction' "$SETTINGS")
+    # A limit or a user may have been deleted, unless it is in a file that is missing.
+    ! settings_files | xargs -d '\n' ls >/dev/null 2>&1 || EDITED_SETTINGS=$(printf '%s\n' \
+        'maxmemory 0' 'maxmemory-policy noeviction' 'user ' "$SETTINGS")
 }
 
 # Carries settings over from the edited files to the last good ones. The server may have run with
 # them, and an older value could evict keys or shut clients out.
 keep_edited_settings() {
-    for entry in maxmemory=0 maxmemory-policy=noeviction databases=16 requirepass=; do
+    for entry in maxmemory=0 maxmemory-policy=noeviction requirepass=; do
         kept=${entry%=*}
         latest=$(SETTINGS=$EDITED_SETTINGS setting "$kept")
         [ -z "$latest" ] || [ "$latest" = "$(setting "$kept" "${entry#*=}")" ] ||
             change_setting "$kept" "$latest"
     done
+    # The data may use any database that either version has.
+    latest=$(SETTINGS=$EDITED_SETTINGS setting databases 16)
+    ! [ "$latest" -gt "$(setting databases 16)" ] 2>/dev/null || change_setting databases "$latest"
+    keep_edited_users
+}
+
+# An older line for the default user would also bring an older password back. The server accepts no
+# such lines beside an ACL file.
+keep_edited_users() {
+    say "$EDITED_SETTINGS" | grep -qi '^user ' && [ -z "$(setting aclfile)" ] || return 0
+    latest=$(say "$EDITED_SETTINGS" | grep -i '^user .')
+    [ "$latest" != "$(say "$SETTINGS" | grep -i '^user .')" ] || return 0
+    replace_lines user ''
+    replace_lines user "$latest"
 }
 
 # Turns the lines that the server rejects into comments, which keeps the rest of an edit. The last
@@ -79,6 +93,8 @@ repair_settings() {
             "$REDIS_CONF" --port end-of-file 2>&1 | sed -n "s/^>>> '\(.*\)'\$/\1/p")
         changed=$([ -z "$wrong" ] || with_includes "$REDIS_CONF" 8 | comment_out "$wrong")
         [ -n "$changed" ] || break
+        EDITED_SETTINGS=$(say "${EDITED_SETTINGS:-}" | awk -v name="${wrong%%[[:space:]]*}" \
+            'tolower($1) != tolower(name)')
         say "warning: a line of $changed prevented the start, and is now a comment"
         is_repaired=yes
     done
@@ -137,14 +153,19 @@ holds_data() {
 shuts_clients_out() {
     covers_virtual_ip "$(setting bind '*')" || return 0
     [ "$(setting protected-mode yes)$(setting requirepass)$(setting aclfile)" = yes ] &&
-        ! printf '%s\n' "$SETTINGS" | grep -q '^user default .* [>#]' &&
+        ! printf '%s\n' "$SETTINGS" | grep -q "^user default .* [\"']*[>#]" &&
         ! is_older "$("$SERVER" --version 2>/dev/null | version_in 1)" 7
 }
 
 change_setting() {
     case $1 in dir | *name | aclfile) set -- "$1" "\"$2\"" ;; esac
+    replace_lines "$1" "$1 $2"
+}
+
+# Replaces each line that sets $1 with the text $2, or adds that text.
+replace_lines() {
     # shellcheck disable=SC2046 # a list of patterns
-    set_in_files "$1" "$1 $2" "$REDIS_CONF" $(sed -n 's/^include //p' "$REDIS_CONF" | tr -d '"')
+    set_in_files "$1" "$2" "$REDIS_CONF" $(sed -n 's/^include //p' "$REDIS_CONF" | tr -d '"')
     look_at_server
 }
 
