@@ -1,61 +1,144 @@
 # shellcheck shell=sh
-# Carries pg_hba.conf to the other node if it lies outside the data, as on Debian. A client that was
-# admitted only on the primary would otherwise be shut out after a failover. Source this file after
-# postgresql.sh.
+# Carries the client rules to the other node if they lie outside the data, as on Debian. These are
+# pg_hba.conf, pg_ident.conf and the files that they name. A client that was admitted only on the
+# primary would otherwise be shut out after a failover. Source this file after postgresql.sh.
 #
-# The primary keeps a copy in the data directory. A start takes that copy, unless somebody has
-# edited this node's file since it last agreed with the copy.
+# The primary keeps a copy of each file in the data directory. A start takes that copy, unless
+# somebody has edited this node's file since it last agreed with the copy.
 
-RULES=${PGCONF:-$PGDATA/postgresql.conf}
-RULES=${RULES%/*}/pg_hba.conf
-SERVED_RULES=$PGDATA/havre-pg_hba.conf
-# The checksum of this node's file when it last agreed with the copy, or at the first start.
-AGREED_RULES=${SAFEUSERVAR:-/run}/agreed-rules
+RULES_FOLDER=${PGCONF:-$PGDATA/postgresql.conf}
+RULES_FOLDER=${RULES_FOLDER%/*}
+RULES=$RULES_FOLDER/pg_hba.conf
 
 has_local_rules() {
     [ -s "$RULES" ] && [ "$(realpath -- "$RULES")" != "$(realpath -m -- "$PGDATA/pg_hba.conf")" ]
 }
 
-note_agreement() {
+# Sets SERVED to the copy of the file $1. Sets AGREED to the file with the checksum that $1 had when
+# it last agreed with the copy, or at the first start.
+look_at_rules() {
+    set -- "${1#"$RULES_FOLDER"/}"
+    case $1 in */*) set -- "$(say "$1" | tr / %)" ;; esac
+    SERVED=$PGDATA/havre-rules-$1 AGREED=${SAFEUSERVAR:-/run}/agreed-rules-$1
+}
+
+is_edited() {
+    [ -f "$1" ] && [ -e "$AGREED" ] && [ "$(sha256sum <"$1")" != "$(cat "$AGREED")" ]
+}
+
+# Prints the file whose text a start on this node would use as the file $1.
+rules_at_start() {
+    look_at_rules "$1"
+    if [ -f "$SERVED" ] && ! cmp -s -- "$1" "$SERVED" && ! is_edited "$1"; then
+        say "$SERVED"
+    else
+        say "$1"
+    fi
+}
+
+# Prints the file $1 and the files that it names, up to $2 levels deep.
+with_named_rules() {
+    case $1 in "$PGDATA"/*) return 0 ;; esac
+    say "$1"
+    set -- "$1" "$2" "$(rules_at_start "$1")"
+    [ "$2" -gt 0 ] && [ -f "$3" ] || return 0
+    awk '{ sub(/\r$/, ""); sub(/#.*/, "") }
+        $1 ~ /^include(_if_exists|_dir)?$/ {
+            kind = $1; sub(/^[ \t]*[a-z_]+[ \t]+"?/, ""); sub(/"?[ \t]*$/, ""); print kind, $0; next
+        }
+        { n = split($0, words, /[ \t,]+/)
+          for (i = 1; i <= n; i++) if (words[i] ~ /^@./) print "list", substr(words[i], 2) }' "$3" |
+        while read -r kind named; do
+            case $named in /*) ;; *) named=${1%/*}/$named ;; esac
+            named=$(realpath -ms -- "$named")
+            if [ "$kind" = include_dir ]; then
+                look_at_rules "$named/."
+                for file in "$named"/*.conf "${SERVED%.}"*.conf; do
+                    ! [ -f "$file" ] || say "$named/${file##*[/%]}"
+                done | sort -u
+            else
+                say "$named"
+            fi | while IFS= read -r file; do with_named_rules "$file" $(($2 - 1)); done
+        done
+}
+
+# Runs the function $1 for each file of the rules, after look_at_rules.
+for_rules() {
     has_local_rules || return 0
-    set -- "$(sha256sum <"$RULES")"
-    [ "$1" != "$(cat "$AGREED_RULES" 2>/dev/null)" ] || return 0
-    say "$1" >"$AGREED_RULES" && sync "$AGREED_RULES"
+    { with_named_rules "$RULES" 3; with_named_rules "$RULES_FOLDER/pg_ident.conf" 3; } |
+        while IFS= read -r listed; do
+            look_at_rules "$listed"
+            "$1" "$listed" </dev/null
+        done
+}
+
+# An unsynced file could come back damaged from a power cut, and would then look edited.
+note_agreement() {
+    [ -f "$1" ] || return 0
+    set -- "$1" "$(sha256sum <"$1")"
+    [ "$2" != "$(cat "$AGREED" 2>/dev/null)" ] || return 0
+    sync -- "$1" "${1%/*}" && say "$2" >"$AGREED" && sync "$AGREED"
+}
+
+note_first_agreement() {
+    [ -e "$AGREED" ] || note_agreement "$1"
+}
+
+note_agreement_if_equal() {
+    ! cmp -s -- "$1" "$SERVED" || note_agreement "$1"
 }
 
 # Replaces the file $2 with the file $1. The owner could otherwise use a link to make root write.
 copy_rules() (
     # shellcheck disable=SC2016 # for the inner shell
-    quietly_as_owner sh -c 'to=$(realpath -m -- "$1") && umask 027 && cat -- "$0" >"$to.new" &&
-        sync "$to.new" && mv -fT -- "$to.new" "$to" && sync "${to%/*}"' "$1" "$2"
+    quietly_as_owner sh -c 'to=$(realpath -m -- "$1") && umask 027 && mkdir -p -- "${to%/*}" &&
+        cat -- "$0" >"$to.new" && sync "$to.new" && mv -fT -- "$to.new" "$to" &&
+        sync "${to%/*}"' "$1" "$2"
 )
 
-publish_rules() {
-    has_local_rules || return 0
-    { cmp -s "$RULES" "$SERVED_RULES" || copy_rules "$RULES" "$SERVED_RULES"; } && note_agreement
-}
-
-# Prints the file whose rules a start on this node would use.
-rules_at_start() {
-    if has_local_rules && [ -s "$SERVED_RULES" ] && ! cmp -s "$RULES" "$SERVED_RULES" &&
-        [ "$(sha256sum <"$RULES")" = "$(cat "$AGREED_RULES" 2>/dev/null)" ]; then
-        say "$SERVED_RULES"
-    else
-        say "$RULES"
+# Prints the file whose text the copy of $1 lacks. A deleted file gets an empty copy.
+list_unpublished() {
+    if [ -f "$1" ]; then
+        cmp -s -- "$1" "$SERVED" || say "$1"
+    elif [ -s "$SERVED" ] && [ -e "$AGREED" ]; then
+        say /dev/null
     fi
 }
 
-adopt_rules() {
-    [ "$(rules_at_start)" = "$SERVED_RULES" ] || return 0
-    if copy_rules "$SERVED_RULES" "$RULES"; then
-        say "warning: $RULES now has the rules with which the other node has served"
+publish() {
+    set -- "$1" "$(list_unpublished "$1")"
+    { [ -z "$2" ] || copy_rules "$2" "$SERVED"; } && note_agreement "$1"
+}
+
+# Publishes an edit, unless the running server finds an error in it. A valid edit is also the
+# version to fall back to, so that a later mistake does not undo it. Needs fallback.sh.
+publish_edited_rules() {
+    [ -n "$(for_rules list_unpublished)" ] || return 0
+    errors=$(quietly_as_owner timeout -k 1 2 "$PGBIN/psql" -XAtw -h "$PGSOCKETS" -p "$PGPORT" \
+        -d postgres -c 'SELECT count(error) FROM pg_hba_file_rules' </dev/null)
+    case $?:$errors in
+        0:0) for_settings_files "$KEEP_GOOD" "$(with_targets "$RULES")" ;;
+        0:* | 124:* | 137:*) return 0 ;;
+    esac
+    # Rules that do not admit the owner cannot be checked.
+    for_rules publish
+}
+
+adopt() {
+    [ "$(rules_at_start "$1")" = "$SERVED" ] || return 0
+    if copy_rules "$SERVED" "$1"; then
+        say "warning: $1 now has the rules with which the application has last served"
     else
-        say "warning: the other node's rules are in $SERVED_RULES, but $RULES cannot be replaced"
+        say "warning: the other node's rules are in $SERVED, but $1 cannot be replaced"
     fi
 }
 
-# Prints a checksum of the rules for remote clients with which this node would start.
-remote_rules() {
-    (quietly_as_owner cat -- "$(rules_at_start)") | tr -d '\r' |
-        awk '{ sub(/#.*/, "") } $1 ~ /^host/ { $1 = $1; print }' | sha256sum | cut -c 1-6
+# Prints the lines of the file $1 that concern remote clients, as a start would use them.
+print_remote_rules() {
+    (quietly_as_owner cat -- "$(rules_at_start "$1")" 2>/dev/null) | tr -d '\r' |
+        awk '{ sub(/#.*/, "") } NF && $1 != "local" { $1 = $1; print }'
+}
+
+remote_rules_checksum() {
+    for_rules print_remote_rules | sha256sum | cut -c 1-6
 }

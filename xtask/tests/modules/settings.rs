@@ -160,8 +160,7 @@ fn nginx_starts_although_a_linked_site_is_broken_or_renamed() {
     let script = r#". "${0%/*}/nginx.sh"; . "${0%/*}/services.sh"; . "${0%/*}/links.sh"
         . "${0%/*}/fallback.sh"; stop_attempt() { :; }; cd "$SAFEUSERVAR"; eval "$EDIT"
         start() {
-            fill_dangling_links "$(configuration_files)"
-            served=$(cat enabled/* 2>/dev/null) && [ "${served#*typo}" = "$served" ]
+            served=$(cat enabled/* 2>/dev/null) && [ "$served" = usual ]
         }
         (start_or_fall_back start "$(configuration_files)") && echo error: $(cat enabled/*)"#;
     node.write("nginx.conf", "include enabled/*;");
@@ -169,6 +168,9 @@ fn nginx_starts_although_a_linked_site_is_broken_or_renamed() {
         "mkdir enabled sites; echo usual >sites/main; ln -s ../sites/main enabled",
         "echo typo >sites/new; ln -s ../sites/new enabled",
         "ln -s ../sites/misspelt enabled",
+        "ln -s sites/main enabled/relative",
+        "ln -s ../sites/main enabled/twice",
+        "ln -sfT ../sites/misspelt enabled/main",
         "mv sites/main sites/renamed",
     ] {
         let variables = [("NGINX_CONF", &*node.path("nginx.conf")), ("EDIT", edit)];
@@ -201,28 +203,65 @@ fn redis_goes_back_to_its_last_good_files_but_keeps_its_memory_limit() {
 }
 
 #[test]
+fn redis_falls_back_with_its_edited_users_and_with_enough_databases() {
+    havre_harness::need::programs(&["setpriv"]);
+    let node = CheckedNode::new(&[]);
+    let script = r#". "${0%/*}/services.sh"; stop_attempt() { :; }; cd "$SAFEUSERVAR"
+        server_commands() { echo "redis-server $SAFEUSERVAR/redis.conf"; }
+        start() { before_start; look_at_server; [ -z "$(setting tls-port)" ]; }
+        before_attempts
+        (start_or_fall_back start "$(settings_files)") && look_at_server &&
+            echo error: $(setting databases) $(say "$SETTINGS" | grep '^user ')"#;
+    for (lines, expected) in [
+        (
+            "databases 20\nuser default on >old\nuser gone on",
+            "20 user default on >old user gone on",
+        ),
+        ("tls-port 1\ndatabases 4\nuser default on \">a b\"", "20 user default on \">a b\""),
+        ("tls-port 1\ndatabases 30", "30"),
+    ] {
+        node.write("redis.conf", &format!("dir {}\n{lines}\n", node.path("data")));
+        assert_eq!(node.refusals("redis", script, &[]), format!("error: {expected}\n"));
+    }
+}
+
+#[test]
 fn postgresql_takes_the_last_primarys_client_rules_unless_its_own_were_edited() {
-    let node = CheckedNode::new(&[("pg_ctl", "")]);
+    havre_harness::need::programs(&["setpriv"]);
+    let node = CheckedNode::new(&[("pg_ctl", ""), ("psql", r#"grep -c typo "$RULES"; exit 0"#)]);
     let run = |name: &str, commands: &str| {
         let script = r#"PGOWNER=$(id -un) PGBIN=$SAFEUSERVAR PGDATA=$DIRECTORY
             SAFEUSERVAR=$SAFEUSERVAR/$NODE; PGCONF=$SAFEUSERVAR/postgresql.conf
-            . "${0%/*}/postgresql.sh"; . "${0%/*}/clients.sh"; mkdir -p "$SAFEUSERVAR"
-            eval "$COMMANDS"; echo "error: $(cat "$RULES")""#;
+            for part in postgresql clients services links fallback; do . "${0%/*}/$part.sh"; done
+            export RULES; mkdir -p "$SAFEUSERVAR"; cd "$SAFEUSERVAR"
+            eval "$COMMANDS"; echo error: $(cat "$RULES" apps more/* 2>/dev/null)"#;
         let output = node.refusals("postgresql", script, &[("NODE", name), ("COMMANDS", commands)]);
         output.trim_start_matches("error: ").trim_end().to_owned()
     };
-    let start = |name| run(name, "adopt_rules; publish_rules");
-    let checksums = || ["a", "b"].map(|name| run(name, "echo error: $(remote_rules); exit"));
+    let start = |name| run(name, "for_rules adopt; for_rules publish");
+    let edit = |commands: &str| run("a", &format!("{commands}; publish_edited_rules"));
+    let checksums = || ["a", "b"].map(|it| run(it, "echo error: $(remote_rules_checksum); exit"));
     for name in ["a", "b"] {
-        run(name, r#"echo "host first" >"$RULES"; note_agreement"#);
+        run(name, r#"echo "host first" >"$RULES"; for_rules note_first_agreement"#);
     }
-    run("a", r#"echo "host second" >"$RULES"; publish_rules"#);
+    edit(r#"echo "host second" >"$RULES""#);
     assert_eq!(checksums()[0], checksums()[1], "a failover would keep the rules");
+    edit(r#"echo "host typo" >>"$RULES""#);
     assert_eq!(start("b"), "host second");
+    assert_eq!(node.read("a/.pg_hba.conf.havre-good"), "host second\n");
 
     run("a", r#"echo "host third" >"$RULES""#);
     assert_ne!(checksums()[0], checksums()[1]);
     assert_eq!([start("a"), start("b")], ["host third", "host third"]);
+
+    edit(
+        r#"printf 'host x,@apps\ninclude_dir more\n' >"$RULES"; echo shop >apps
+        mkdir more; echo host fourth >more/new.conf"#,
+    );
+    assert_eq!(checksums()[0], checksums()[1]);
+    assert_eq!(start("b"), "host x,@apps include_dir more shop host fourth");
+    edit("rm more/new.conf");
+    assert_eq!([start("a"), start("b")], ["host x,@apps include_dir more shop"; 2]);
 }
 
 #[test]
