@@ -305,7 +305,8 @@ fn handicap(draw: &mut DrawSequence, mut after: impl FnMut(Duration, PlanAction)
 fn isolation(draw: &mut DrawSequence, mut after: impl FnMut(Duration, PlanAction)) {
     let host = draw.pick(&HostId::DATA);
     let (from, mut pause) = (Selector::Host(host), draw.millis(0, 30_000));
-    for to in [HostId::W, HostId::C, HostId::R].map(Selector::Host) {
+    // The oracle may look between the cuts, and a node that reaches the router seems healthy.
+    for to in [HostId::W, HostId::R, HostId::C].map(Selector::Host) {
         after(std::mem::take(&mut pause), PlanAction::Cut { from, to, both: true, net: None });
     }
     if draw.one_in(2) {
