@@ -7,7 +7,7 @@
 # somebody has edited this node's file since it last agreed with the copy.
 
 RULES_FOLDER=${PGCONF:-$PGDATA/postgresql.conf}
-RULES_FOLDER=${RULES_FOLDER%/*}
+RULES_FOLDER=$(realpath -ms -- "${RULES_FOLDER%/*}/")
 RULES=$RULES_FOLDER/pg_hba.conf
 
 has_local_rules() {
