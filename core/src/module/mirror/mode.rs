@@ -91,6 +91,8 @@ pub(super) struct Following {
     pub(super) swap_until: Option<Instant>,
     /// Whether `defaultprim` asks for a switchover once this node has been stable.
     pub(super) is_preferred: bool,
+    /// Why the replication stream has ended while the end of a resync was being recorded.
+    pub(super) stream_end: Option<String>,
     /// The running check whether the virtual IPs could be added now.
     pub(super) address_check: Option<OpId>,
 }

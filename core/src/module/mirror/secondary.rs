@@ -188,6 +188,7 @@ impl Mirror {
             changes.push(RecordChange::NotFlushed);
         }
         (self.settled, self.following.again_at) = (false, None);
+        (self.unfit, self.unfit_at, self.following.stream_end) = (false, None, None);
         self.transition(
             now,
             MirrorMode::Secondary { data: FollowingProgress::Adopting },
@@ -200,8 +201,6 @@ impl Mirror {
     pub(super) fn adopted(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
         let MirrorMode::Secondary { data: FollowingProgress::Adopting } = self.mode else { return };
         self.full_resync = false;
-        self.unfit = false;
-        self.unfit_at = None;
         if self.outdated {
             self.transition(
                 now,
@@ -211,6 +210,11 @@ impl Mirror {
             );
             self.following.again_at = Some(now + FOLLOW_PERIOD);
             return;
+        }
+        if let Some(reason) = self.following.stream_end.take() {
+            let detached = MirrorMode::Secondary { data: FollowingProgress::Detached };
+            self.transition(now, detached, StateReason::Told(reason), out);
+            return self.recheck_primary(now, out);
         }
         self.transition(
             now,
@@ -293,6 +297,10 @@ impl Mirror {
     /// Handles the loss or failure of the replication stream on a secondary.
     pub(super) fn detach(&mut self, now: Instant, reason: &str, out: &mut Out<MirrorAction>) {
         match self.mode {
+            // The old record would lead to another resync, which spoils a whole copy.
+            MirrorMode::Secondary { data: FollowingProgress::Adopting } if !self.unfit => {
+                self.following.stream_end = Some(reason.to_owned());
+            }
             MirrorMode::Secondary {
                 data: FollowingProgress::Ready | FollowingProgress::Adopting,
             } => {
