@@ -18,6 +18,7 @@ SERVER=$(first_program mariadbd mysqld /usr/libexec/mariadbd /usr/libexec/mysqld
 ADMIN=$(first_program mariadb-admin mysqladmin)
 CLIENT=$(first_program mariadb mysql)
 PERSISTED=mysqld-auto.cnf
+SERVER_GROUPS='mysqld|server|client-server|galera|mariadbd?'
 
 # Prints the server's configured options as NAME=VALUE. `--help` would also print the defaults, but
 # is not used because it writes to the data directory.
@@ -126,6 +127,34 @@ all_option_files() {
     [ -n "${MYSQL_CONF:-}" ] || option_files /etc/mysql/my.cnf 4
 }
 
+# Runs the command $1... with the rights of the server.
+as_server() {
+    setpriv --reuid="$(stat -c %u -- "$DATA/.")" --regid="$(stat -c %g -- "$DATA/.")" \
+        --clear-groups "$@"
+}
+
+# The server silently skips an option file that it cannot read, and would then run with other
+# settings than these scripts see. Files for clients alone may stay secret.
+reveal_option_files() {
+    as_server true 2>/dev/null || return 0
+    all_option_files | while IFS= read -r file; do
+        ! as_server test -r "$file" || continue
+        grep -qiE "^[[:space:]]*(!include|.($SERVER_GROUPS)(-[0-9.]+)?])" "$file" || continue
+        file=$(realpath -- "$file") group=$(stat -c %g -- "$DATA/.")
+        for hidden in "${file%/*}" "$file"; do
+            ! as_server test -r "$hidden" || continue
+            # Other folders, such as root's home, hold more than settings.
+            case $hidden in "$file" | /etc/my*) ;; *) continue ;; esac
+            as_owner_of "${hidden%/*}/." chgrp -- "$group" "$hidden" &&
+                as_owner_of "${hidden%/*}/." chmod g+rX -- "$hidden" &&
+                say "warning: the server could not read $hidden, so its group now may"
+        done
+        as_server test -r "$file" ||
+            ! grep -qE '^[[:space:]]*(datadir|port|bind.address|innodb|sync.binlog)' "$file" ||
+            fail "the server cannot read $file: move it into the folder of the other option files"
+    done || exit 1
+}
+
 settings_files() {
     all_option_files
     ! [ -e "$ACCEPTED" ] || say "$(accepted datadir)/$PERSISTED"
@@ -159,9 +188,8 @@ change_setting() {
 
 # Replaces the option $1 with the line $2.
 set_option() (
-    groups='mysqld|server|client-server|galera|mariadbd?'
     # shellcheck disable=SC2034 # for settings.sh
-    SETTING_GROUPS="^.($groups)(-$VERSION)?]" FIRST_GROUP='[mysqld]
+    SETTING_GROUPS="^.($SERVER_GROUPS)(-$VERSION)?]" FIRST_GROUP='[mysqld]
 '
     IFS='
 '
@@ -206,6 +234,7 @@ needs_second_start() {
 before_start() {
     look_at_server
     restore_settings
+    reveal_option_files
     reclaim_links "${DATA%/}"
     insist_on_replicated "$DATA"
     # Some packages fill an empty data directory at the start.
