@@ -57,7 +57,11 @@ for_settings_files() {
 # Prints the real path of each file in the list $1. For a link, also prints the link's own.
 with_targets() {
     say "$1" | while IFS= read -r listed; do
-        ! [ -L "$listed" ] || say "$(realpath -m -- "$(dirname -- "$listed")")/${listed##*/}"
+        if [ -L "$listed" ]; then
+            say "$(realpath -m -- "$(dirname -- "$listed")")/${listed##*/}"
+            # A folder is no settings file, but may hold some.
+            ! [ -d "$listed" ] || continue
+        fi
         realpath -qm -- "$listed"
     done
 }
@@ -102,7 +106,7 @@ with_missing_files() {
     for_settings_files 'for kept in "${file%/*}"/.*.havre-good "${file%/*}"/.*.havre-edit; do
             name=${kept##*/.} && file=${kept%/*}/${name%.havre-*}
             ! is_filled "$kept" || exists "$file" || printf "%s\n" "$file"
-            ! [ -L "$kept" ] || realpath -qm -- "$kept"
+            ! [ -L "$kept" ] || [ -d "$kept" ] || realpath -qm -- "$kept"
         done' "$1" | sort -u
 }
 
