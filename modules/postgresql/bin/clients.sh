@@ -3,8 +3,8 @@
 # pg_hba.conf, pg_ident.conf and the files that they name. A client that was admitted only on the
 # primary would otherwise be shut out after a failover. Source this file after postgresql.sh.
 #
-# The primary keeps a copy of each file in the data directory. A start takes that copy, unless
-# somebody has edited this node's file since it last agreed with the copy.
+# The primary keeps a copy of each file in the data directory. A start takes that copy if it has
+# changed since this node's file last agreed with it. An edit of this node's file stays otherwise.
 
 RULES_FOLDER=${PGCONF:-$PGDATA/postgresql.conf}
 RULES_FOLDER=$(realpath -ms -- "${RULES_FOLDER%/*}/")
@@ -14,27 +14,35 @@ has_local_rules() {
     [ -s "$RULES" ] && [ "$(realpath -- "$RULES")" != "$(realpath -m -- "$PGDATA/pg_hba.conf")" ]
 }
 
-# Sets SERVED to the copy of the file $1. Sets AGREED to the file with the checksum that $1 had when
-# it last agreed with the copy, or at the first start.
+# Sets SERVED to the copy of the file $1. Sets AGREED to the file that names the version of the copy
+# with which $1 last agreed.
 look_at_rules() {
     set -- "${1#"$RULES_FOLDER"/}"
     case $1 in */*) set -- "$(say "$1" | tr / %)" ;; esac
     SERVED=$PGDATA/havre-rules-$1 AGREED=${SAFEUSERVAR:-/run}/agreed-rules-$1
 }
 
-is_edited() {
-    [ -f "$1" ] && [ -e "$AGREED" ] && [ "$(sha256sum <"$1")" != "$(cat "$AGREED")" ]
+# The stamp tells a change that was taken back from no change.
+served_version() {
+    cat -- "$SERVED" "$SERVED.stamp" 2>/dev/null | sha256sum
+}
+
+# Succeeds if the file $1 lacks a change that another node has made.
+is_behind() {
+    [ -f "$SERVED" ] && ! cmp -s -- "$1" "$SERVED" &&
+        [ "$(served_version)" != "$(cat "$AGREED" 2>/dev/null)" ]
 }
 
 # Prints the file whose text a start on this node would use as the file $1.
-rules_at_start() {
+rules_at_start() (
     look_at_rules "$1"
-    if [ -f "$SERVED" ] && ! cmp -s -- "$1" "$SERVED" && ! is_edited "$1"; then
+    if { is_behind "$1" || { [ -f "$SERVED" ] && ! [ -e "$1" ]; }; } &&
+        { ! [ -e "${1%/*}" ] || quietly_as_owner test -w "${1%/*}"; }; then
         say "$SERVED"
     else
         say "$1"
     fi
-}
+)
 
 # Prints the file $1 and the files that it names, up to $2 levels deep.
 with_named_rules() {
@@ -74,18 +82,10 @@ for_rules() {
 
 # An unsynced file could come back damaged from a power cut, and would then look edited.
 note_agreement() {
-    [ -f "$1" ] || return 0
-    set -- "$1" "$(sha256sum <"$1")"
+    cmp -s -- "$1" "$SERVED" || return 0
+    set -- "$1" "$(served_version)"
     [ "$2" != "$(cat "$AGREED" 2>/dev/null)" ] || return 0
     sync -- "$1" "${1%/*}" && say "$2" >"$AGREED" && sync "$AGREED"
-}
-
-note_first_agreement() {
-    [ -e "$AGREED" ] || note_agreement "$1"
-}
-
-note_agreement_if_equal() {
-    ! cmp -s -- "$1" "$SERVED" || note_agreement "$1"
 }
 
 # Replaces the file $2 with the file $1. The owner could otherwise use a link to make root write.
@@ -98,24 +98,29 @@ copy_rules() (
 
 # Prints the file whose text the copy of $1 lacks. A deleted file gets an empty copy.
 list_unpublished() {
-    if [ -f "$1" ]; then
+    if is_behind "$1"; then
+        return 0
+    elif [ -f "$1" ]; then
         cmp -s -- "$1" "$SERVED" || say "$1"
-    elif [ -s "$SERVED" ] && [ -e "$AGREED" ]; then
+    elif [ -s "$SERVED" ]; then
         say /dev/null
     fi
 }
 
 publish() {
     set -- "$1" "$(list_unpublished "$1")"
-    { [ -z "$2" ] || copy_rules "$2" "$SERVED"; } && note_agreement "$1"
+    [ -z "$2" ] ||
+        { copy_rules "$2" "$SERVED" && copy_rules /proc/sys/kernel/random/uuid "$SERVED.stamp"; }
+    note_agreement "$1"
 }
 
 # Publishes an edit, unless the running server finds an error in it. A valid edit is also the
 # version to fall back to, so that a later mistake does not undo it. Needs fallback.sh.
+# A line that merely cannot match has an error too, but keeps its type.
 publish_edited_rules() {
     [ -n "$(for_rules list_unpublished)" ] || return 0
     errors=$(quietly_as_owner timeout -k 1 2 "$PGBIN/psql" -XAtw -h "$PGSOCKETS" -p "$PGPORT" \
-        -d postgres -c 'SELECT count(error) FROM pg_hba_file_rules' </dev/null)
+        -d postgres -c 'SELECT count(*) FROM pg_hba_file_rules WHERE type IS NULL' </dev/null)
     case $?:$errors in
         0:0) for_settings_files "$KEEP_GOOD" "$(with_targets "$RULES")" ;;
         0:* | 124:* | 137:*) return 0 ;;
@@ -125,12 +130,13 @@ publish_edited_rules() {
 }
 
 adopt() {
-    [ "$(rules_at_start "$1")" = "$SERVED" ] || return 0
-    if copy_rules "$SERVED" "$1"; then
-        say "warning: $1 now has the rules with which the application has last served"
-    else
-        say "warning: the other node's rules are in $SERVED, but $1 cannot be replaced"
+    if [ "$(rules_at_start "$1")" = "$SERVED" ]; then
+        ! [ -f "$1" ] || copy_rules "$1" "${1%/*}/.${1##*/}.havre-replaced"
+        ! copy_rules "$SERVED" "$1" ||
+            say "warning: $1 now has the rules with which the application has last served"
     fi
+    ! is_behind "$1" ||
+        say "warning: the other node's rules are in $SERVED, but $1 cannot be replaced"
 }
 
 # Prints the lines of the file $1 that concern remote clients, as a start would use them.

@@ -117,6 +117,22 @@ fn mysql_gets_its_logs_and_its_durability_back_before_it_starts() {
 }
 
 #[test]
+fn mariadb_may_read_its_option_files_but_not_those_of_clients() {
+    havre_harness::need::root();
+    havre_harness::need::programs(&["setpriv"]);
+    let node = CheckedNode::new(&[]);
+    let script = r#". "${0%/*}/services.sh"; cd "$SAFEUSERVAR"; DATA=$DIRECTORY
+        chmod 755 .; chown 65534:65534 data; chmod 600 conf.d/*; reveal_option_files
+        for file in conf.d/*; do ! as_server test -r "$file" || echo "error: $file"; done"#;
+    fs::create_dir(node.path("conf.d")).expect("the folder is writable");
+    node.write("my.cnf", &format!("!includedir {}\n", node.path("conf.d")));
+    node.write("conf.d/server.cnf", "[mysqld]\nbind-address = *\n");
+    node.write("conf.d/client.cnf", "[client]\npassword = secret\n");
+    let readable = node.refusals("mariadb", script, &[("MYSQL_CONF", &node.path("my.cnf"))]);
+    assert_eq!(readable, "error: conf.d/server.cnf\n");
+}
+
+#[test]
 fn redis_loses_only_the_lines_that_it_rejects() {
     havre_harness::need::programs(&["redis-server", "setpriv"]);
     let node = CheckedNode::new(&[]);
@@ -170,6 +186,7 @@ fn nginx_starts_although_a_linked_site_is_broken_or_renamed() {
         "ln -s ../sites/misspelt enabled",
         "ln -s sites/main enabled/relative",
         "ln -s ../sites/main enabled/twice",
+        "ln -s ../sites enabled",
         "ln -sfT ../sites/misspelt enabled/main",
         "mv sites/main sites/renamed",
     ] {
@@ -226,7 +243,7 @@ fn redis_falls_back_with_its_edited_users_and_with_enough_databases() {
 }
 
 #[test]
-fn postgresql_takes_the_last_primarys_client_rules_unless_its_own_were_edited() {
+fn postgresql_takes_the_last_primarys_client_rules() {
     havre_harness::need::programs(&["setpriv"]);
     let node = CheckedNode::new(&[("pg_ctl", ""), ("psql", r#"grep -c typo "$RULES"; exit 0"#)]);
     let run = |name: &str, commands: &str| {
@@ -242,7 +259,7 @@ fn postgresql_takes_the_last_primarys_client_rules_unless_its_own_were_edited() 
     let edit = |commands: &str| run("a", &format!("{commands}; publish_edited_rules"));
     let checksums = || ["a", "b"].map(|it| run(it, "echo error: $(remote_rules_checksum); exit"));
     for name in ["a", "b"] {
-        run(name, r#"echo "host first" >"$RULES"; for_rules note_first_agreement"#);
+        run(name, r#"echo "host first" >"$RULES""#);
     }
     edit(r#"echo "host second" >"$RULES""#);
     assert_eq!(checksums()[0], checksums()[1], "a failover would keep the rules");
@@ -253,6 +270,12 @@ fn postgresql_takes_the_last_primarys_client_rules_unless_its_own_were_edited() 
     run("a", r#"echo "host third" >"$RULES""#);
     assert_ne!(checksums()[0], checksums()[1]);
     assert_eq!([start("a"), start("b")], ["host third", "host third"]);
+
+    run("b", r#"echo "host on both" >"$RULES""#);
+    edit(r#"echo "host on both" >"$RULES""#);
+    edit(r#"echo "host third" >"$RULES""#);
+    assert_eq!(start("b"), "host third", "the primary has revoked that rule");
+    assert_eq!(node.read("b/.pg_hba.conf.havre-replaced"), "host on both\n");
 
     edit(
         r#"printf 'host x,@apps\ninclude_dir more\n' >"$RULES"; echo shop >apps
