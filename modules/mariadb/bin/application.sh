@@ -133,6 +133,28 @@ as_server() {
         --clear-groups "$@"
 }
 
+# Prints the folders in /etc that the option files include. The server must be able to list each.
+option_folders() {
+    all_option_files |
+        xargs -rd '\n' sed -n 's,/*[[:space:]]*$,,; s,^!includedir  *\(/etc/.*\),\1,p'
+}
+
+restore_option_folders() {
+    option_folders | while IFS= read -r folder; do
+        [ -e "$folder" ] || ! as_owner_of "${folder%/*}/." mkdir -m 755 -- "$folder" ||
+            say "warning: $folder was missing, so the server starts without its options"
+    done
+}
+
+# Lets the server's group read the file or folder $1.
+reveal() {
+    set -- "$(realpath -- "$1")"
+    ! as_server test -r "$1" || return 0
+    as_owner_of "${1%/*}/." chgrp -- "$(stat -c %g -- "$DATA/.")" "$1" &&
+        as_owner_of "${1%/*}/." chmod g+rX -- "$1" &&
+        say "warning: the server could not read $1, so its group now may"
+}
+
 # The server silently skips an option file that it cannot read, and would then run with other
 # settings than these scripts see. Files for clients alone may stay secret.
 reveal_option_files() {
@@ -140,19 +162,15 @@ reveal_option_files() {
     all_option_files | while IFS= read -r file; do
         ! as_server test -r "$file" || continue
         grep -qiE "^[[:space:]]*(!include|.($SERVER_GROUPS)(-[0-9.]+)?])" "$file" || continue
-        file=$(realpath -- "$file") group=$(stat -c %g -- "$DATA/.")
-        for hidden in "${file%/*}" "$file"; do
-            ! as_server test -r "$hidden" || continue
-            # Other folders, such as root's home, hold more than settings.
-            case $hidden in "$file" | /etc/my*) ;; *) continue ;; esac
-            as_owner_of "${hidden%/*}/." chgrp -- "$group" "$hidden" &&
-                as_owner_of "${hidden%/*}/." chmod g+rX -- "$hidden" &&
-                say "warning: the server could not read $hidden, so its group now may"
-        done
+        file=$(realpath -- "$file")
+        # Other folders, such as root's home, hold more than settings.
+        case $file in /etc/*/*) reveal "${file%/*}" ;; esac
+        reveal "$file"
         as_server test -r "$file" ||
             ! grep -qE '^[[:space:]]*(datadir|port|bind.address|innodb|sync.binlog)' "$file" ||
             fail "the server cannot read $file: move it into the folder of the other option files"
     done || exit 1
+    option_folders | while IFS= read -r folder; do reveal "$folder"; done
 }
 
 settings_files() {
@@ -232,6 +250,7 @@ needs_second_start() {
 
 # Checks the data again, because the other node may have been upgraded since confcheck ran.
 before_start() {
+    restore_option_folders
     look_at_server
     restore_settings
     reveal_option_files
