@@ -9,6 +9,8 @@
 RULES_FOLDER=${PGCONF:-$PGDATA/postgresql.conf}
 RULES_FOLDER=$(realpath -ms -- "${RULES_FOLDER%/*}/")
 RULES=$RULES_FOLDER/pg_hba.conf
+# The copy before the last edit, if the owner could not log in to check that edit.
+FORMER_RULES=$PGDATA/havre-former-rules
 
 has_local_rules() {
     [ -s "$RULES" ] && [ "$(realpath -- "$RULES")" != "$(realpath -m -- "$PGDATA/pg_hba.conf")" ]
@@ -36,7 +38,7 @@ is_behind() {
 # Prints the file whose text a start on this node would use as the file $1.
 rules_at_start() (
     look_at_rules "$1"
-    if { is_behind "$1" || { [ -f "$SERVED" ] && ! [ -e "$1" ]; }; } &&
+    if { is_behind "$1" || { [ -f "$SERVED" ] && ! quietly_as_owner test -r "$1"; }; } &&
         { ! [ -e "${1%/*}" ] || quietly_as_owner test -w "${1%/*}"; }; then
         say "$SERVED"
     else
@@ -122,21 +124,44 @@ publish_edited_rules() {
     errors=$(quietly_as_owner timeout -k 1 2 "$PGBIN/psql" -XAtw -h "$PGSOCKETS" -p "$PGPORT" \
         -d postgres -c 'SELECT count(*) FROM pg_hba_file_rules WHERE type IS NULL' </dev/null)
     case $?:$errors in
-        0:0) for_settings_files "$KEEP_GOOD" "$(with_targets "$RULES")" ;;
+        0:0)
+            for_settings_files "$KEEP_GOOD" "$(with_targets "$RULES")"
+            rm -f -- "$FORMER_RULES"
+            ;;
         0:* | 124:* | 137:*) return 0 ;;
+        *)
+            look_at_rules "$RULES"
+            cmp -s -- "$RULES" "$SERVED" || copy_rules "$SERVED" "$FORMER_RULES"
+            ;;
     esac
-    # Rules that do not admit the owner cannot be checked.
     for_rules publish
+}
+
+# Runs the start $1. If the server rejects rules that could not be checked, tries the former ones.
+start_with_valid_rules() {
+    if ! ("$1"); then
+        [ -z "${IS_FALLBACK:-}" ] && [ -s "$FORMER_RULES" ] &&
+            tail -n 5 "$PGLOG" | grep -q pg_hba || exit 1
+        copy_rules "$RULES" "$RULES_FOLDER/.pg_hba.conf.havre-replaced" &&
+            copy_rules "$FORMER_RULES" "$RULES" || exit 1
+        say "warning: $RULES prevented the start, so its previous version is back"
+        ("$1") || exit 1
+    fi
+    rm -f -- "$FORMER_RULES"
 }
 
 adopt() {
     if [ "$(rules_at_start "$1")" = "$SERVED" ]; then
-        ! [ -f "$1" ] || copy_rules "$1" "${1%/*}/.${1##*/}.havre-replaced"
+        replaced=${1%/*}/.${1##*/}.havre-replaced
+        ! [ -f "$1" ] || copy_rules "$1" "$replaced" 2>/dev/null ||
+            (quietly_as_owner mv -fT -- "$1" "$replaced")
         ! copy_rules "$SERVED" "$1" ||
             say "warning: $1 now has the rules with which the application has last served"
     fi
     ! is_behind "$1" ||
         say "warning: the other node's rules are in $SERVED, but $1 cannot be replaced"
+    # If the start takes these rules back, that counts as this node's edit.
+    note_agreement "$1"
 }
 
 # Prints the lines of the file $1 that concern remote clients, as a start would use them.

@@ -277,6 +277,14 @@ fn postgresql_takes_the_last_primarys_client_rules() {
     assert_eq!(start("b"), "host third", "the primary has revoked that rule");
     assert_eq!(node.read("b/.pg_hba.conf.havre-replaced"), "host on both\n");
 
+    let unchecked =
+        |rules| run("a", &format!("PGBIN=none; echo {rules} >$RULES; publish_edited_rules 2>&-"));
+    unchecked("host unchecked");
+    unchecked("host typo");
+    let failover = r#"PGLOG=log; start() { ! grep -H typo "$RULES" >log; }
+        for_rules adopt; start_with_valid_rules start; for_rules publish"#;
+    assert_eq!([run("b", failover), start("a")], ["host unchecked"; 2]);
+
     edit(
         r#"printf 'host x,@apps\ninclude_dir more\n' >"$RULES"; echo shop >apps
         mkdir more; echo host fourth >more/new.conf"#,
