@@ -26,9 +26,9 @@ use super::mount::mount_point;
 pub(super) const MARKER: &str = "HAVRE_SCRIPTS";
 /// How long killed processes may take to exit.
 const DEATH_LIMIT: Duration = Duration::from_secs(10);
-/// How often the processes are listed and killed. Listing has no time limit of its own, because it
-/// waits for any process of the machine whose memory is locked.
-const ROUNDS_MAX: u32 = 1_000;
+/// The processes are killed this often even after the time limit, because a listing can wait for
+/// any process of the machine whose memory is locked.
+const ROUNDS_MIN: u32 = 3;
 const POLL: Duration = Duration::from_millis(2);
 
 /// Tracks the processes that a module's scripts have started.
@@ -87,13 +87,13 @@ impl ProcessTracker {
     }
 
     pub(super) fn kill_within(&self, limit: Duration) -> io::Result<u32> {
-        let (mut killed, mut rounds) = (BTreeSet::new(), 0..ROUNDS_MAX);
+        let (mut killed, mut rounds, begun) = (BTreeSet::new(), 0..ROUNDS_MIN, Instant::now());
         // Repeat, because a process may fork while the list is being read. A process that has
         // received SIGKILL can no longer fork.
         while let living = self.living()?
             && !living.is_subset(&killed)
         {
-            if rounds.next().is_none() {
+            if rounds.next().is_none() && begun.elapsed() > limit {
                 return Err(io::Error::other(format!("processes {living:?} keep forking")));
             }
             if let Self::Group(path) = self {
