@@ -29,7 +29,8 @@ for_settings_files() {
             }
             copy() {
                 rm -f -- "$good.new" && cp -PpT -- "$1" "$good.new" &&
-                    { [ -L "$1" ] || sync "$good.new"; } && mv -fT -- "$good.new" "$2"
+                    { [ -L "$1" ] || sync "$good.new"; } && mv -fT -- "$good.new" "$2" &&
+                    sync "${file%/*}/"
             }
             '"$1" "$listed" </dev/null
     done
