@@ -111,6 +111,24 @@ Remove-Item $data/moved/shop/sales.ibd
 Restart-Server "datadir=$data/moved"
 Expect passes mariadb/check_answer ''
 
+# Nor does a dropped database. But a copy that was made before a database existed is not current.
+$null = New-Item -Force $data/moved/crm/leads.ibd -Value 'a row'
+Remove-Item $data/moved/ibtmp1
+Copy-Item -Recurse $data/moved $data/dropped
+(New-Item $data/dropped/ibtmp1).CreationTime = (Get-Date).AddSeconds(-1)
+Remove-Item -Recurse $data/dropped/crm
+Start-Sleep 3
+(New-Item -Force $data/moved/later/t.frm).LastWriteTime = '2020-01-01'
+Restart-Server "datadir=$data/dropped"
+Expect fails mariadb/check_answer '*no current copy*'
+Remove-Item -Recurse $data/moved/later
+Restart-Server "datadir=$data/dropped"
+Expect passes mariadb/check_answer ''
+Remove-Item -Recurse -Force $data/dropped, $data/moved/crm
+$null = New-Item $data/moved/ibtmp1
+Restart-Server "datadir=$data/moved"
+Expect passes mariadb/check_answer ''
+
 # The checkpoints tell an old copy from a current one whose folder is older than the last write.
 function Set-Checkpoint([string] $Folder, [byte] $Lsn) {
     $log = [Text.Encoding]::ASCII.GetBytes('Phys') + [byte[]]::new(4099) + $Lsn

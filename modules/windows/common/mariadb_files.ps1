@@ -46,8 +46,14 @@ function Test-Older([string] $Place, [string] $Original) {
     $isCopy, $marker = $false, [IO.FileInfo] "$Place/ibtmp1"
     foreach ($folder in Get-ChildItem -LiteralPath $Original -Directory) {
         if ($folder.Name.StartsWith('#') -or $folder.GetDirectories('mysql')) { continue }
-        $hasChanged = $marker.Exists -and
-            [IO.Directory]::GetLastWriteTimeUtc("$Place/$($folder.Name)") -gt $marker.CreationTimeUtc
+        $twin = [IO.DirectoryInfo] "$Place/$($folder.Name)"
+        # DROP DATABASE removes the folder, which changes its parent. A database that is younger
+        # than the copy was never in it.
+        if (-not $twin.Exists -and
+            $folder.CreationTimeUtc -le [IO.Directory]::GetCreationTimeUtc("$Place/mysql")) {
+            $twin = $twin.Parent
+        }
+        $hasChanged = $marker.Exists -and $twin.LastWriteTimeUtc -gt $marker.CreationTimeUtc
         foreach ($file in $folder.GetFiles()) {
             $copy = [IO.FileInfo] "$Place/$($folder.Name)/$($file.Name)"
             # Some file systems round times to 2 s.
