@@ -102,4 +102,6 @@ Set-Content httpd.conf 'LoadModule mpm_prefork_module /usr/lib/apache2/modules/m
     'ErrorLog errors.log', 'PidFile httpd.pid'
 Add-Service web "$PWD/bin/httpd.exe"
 Test-Checker apache start_both "apache2 -X -d $PWD -f httpd.conf"
+
+& "$PSScriptRoot/linux_restarts.ps1"
 exit 0

@@ -31,6 +31,22 @@ function Set-ItemProperty($LiteralPath, $Name, $Value) {
 function Get-Acl {}
 function Set-Acl {}
 
+# A symbolic link stands in for a junction.
+function New-Item([string[]] $Path, [string] $ItemType = 'File', $Value, [switch] $Force) {
+    $PSBoundParameters.ItemType = $ItemType -replace 'Junction', 'SymbolicLink'
+    Microsoft.PowerShell.Management\New-Item @PSBoundParameters
+}
+
+# Runs $Cases while each copy fails halfway.
+function Use-FullDisk([scriptblock] $Cases) {
+    function Copy-Item($Destination) { $null = New-Item $Destination; throw 'the disk is full' }
+    & $Cases
+}
+
+function Expect-Same([string] $Found, [string] $Pattern) {
+    if ($Found -notlike $Pattern) { throw "$((Get-PSCallStack)[1].Location): found $Found" }
+}
+
 $global:Installed = [ordered] @{}
 function Get-Service { $Installed.Values }
 function Add-Service([string] $Name, [string] $Command, [string] $Account = 'LocalSystem') {

@@ -6,6 +6,7 @@ try {
     # Havre reads only the first line of the output, so that line must give the cause of a failure.
     $notes = Invoke-Part Register-Use $services
     Invoke-Part Assert-Answer $services
+    Invoke-Part Request-Import $services
     $notes
 } catch {
     "$_"

@@ -96,9 +96,7 @@ function Import-File([string] $Data, [string] $Name, [string] $From, [string] $T
     $aside = "$To/havre-old-$("$(New-Guid)".Substring(0, 8))"
     $targets | ForEach-Object { Move-Item -LiteralPath $_.FullName "$aside-$($_.Name)" }
     foreach ($source in $sources) {
-        Remove-Item -LiteralPath "$To/havre-copy" -Recurse -Force -ErrorAction SilentlyContinue
-        Copy-Data $source.FullName "$To/havre-copy" (Get-Acl -LiteralPath $source.FullName)
-        Move-Item -LiteralPath "$To/havre-copy" "$To/$($source.Name)"
+        Copy-Data $source.FullName "$To/$($source.Name)" (Get-Acl -LiteralPath $source.FullName)
     }
 }
 

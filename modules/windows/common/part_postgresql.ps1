@@ -127,6 +127,32 @@ function Test-Data([object] $Service, [string] $Name, [string] $Place) {
     Test-Path -LiteralPath "$Place/$(if ($Name -eq '-D') { 'postgresql.conf' } else { 'global' })"
 }
 
+# Returns the folders in which links lead to the WAL and to the tablespaces.
+function Get-LinkFolder([object] $Service) {
+    $data = (Find-Setting (Get-AcceptedSetting $Service) data_directory).Value
+    if (-not $data) { $data = Get-DataDirectory $Service }
+    if (Test-Replicated $data) { $data, "$data/pg_tblspc" }
+}
+
+function Get-Stray([object] $Service) {
+    Get-LinkFolder $Service | ForEach-Object { Get-StrayLink $_ }
+}
+
+function Import-StoppedStray([object] $Service) {
+    $folders = @(Get-LinkFolder $Service)
+    if (-not $folders) { return }
+    Complete-Link $folders
+    # After a crash, the recovery may repeat CREATE TABLESPACE, which restores the old link. The
+    # checker then asks for a clean restart.
+    if (Test-Path -LiteralPath "$($folders[0])/postmaster.pid") { return }
+    foreach ($stray in Get-Stray $Service) {
+        Import-Stray $Service $stray.Source (Get-CopyName $folders[0] $stray.Source) {
+            param($Copy)
+            Set-Link $stray.Link $Copy
+        }
+    }
+}
+
 function Assert-Answer([object] $Service) {
     # Lines 4 and 6 hold the server's port and its first address (src/include/utils/pidfile.h).
     $lock = @(Read-File "$(Get-DataDirectory $Service)/postmaster.pid")

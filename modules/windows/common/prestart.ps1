@@ -5,5 +5,6 @@
 & "${env:SAFE}havre.exe" application kill
 $code = $LASTEXITCODE
 Invoke-Part Complete-Stop (Get-ModuleService)
+Invoke-Part Clear-ImportRequest (Get-ModuleService)
 try { Save-PresumedSetting (Get-ModuleService) } catch { "warning: $_" }
 exit $code

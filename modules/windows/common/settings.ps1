@@ -6,7 +6,7 @@
 #   Edit-VitalSetting N V   gives the setting N the value V
 #   Test-Data N V           returns whether the data are still at the accepted place V
 #   Test-ShutOut            returns whether clients cannot connect through the virtual IP
-# It may also replace Test-Older and Test-Importable (places.ps1).
+# It may also replace Test-Older, Test-Importable and Get-Stray (places.ps1).
 . "$PSScriptRoot\places.ps1"
 
 # $Source says whether the setting comes from a replicated file.
@@ -98,6 +98,7 @@ function Test-Harm([object] $Service, [object] $Wanted, [object[]] $Present) {
 function Restore-Setting([object] $Service) {
     $remedy = "havre module config -m $env:SAFEMODULE"
     Import-OutsideData $Service
+    try { Import-StoppedStray $Service } catch { "warning: $_" }
     $vital = @(Get-AcceptedSetting $Service) + @(Get-AddedAlias $Service)
     $all = @(if ($vital) { Get-VitalSetting $Service })
     foreach ($wanted in $vital) {

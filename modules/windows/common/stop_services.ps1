@@ -17,6 +17,8 @@ $code = $LASTEXITCODE
 if ($code -eq 0 -or $how -eq 'kill') { Invoke-Part Complete-Stop (Get-ModuleService) }
 # Only a restart stays in its state. It leaves the copy to the start, which has more time.
 if ($code -eq 0 -and $wasServing -and $args[0] -ne $args[1]) {
-    try { Invoke-Part Import-OutsideData (Get-ModuleService) } catch { "warning: $_" }
+    foreach ($step in 'Import-OutsideData', 'Import-StoppedStray') {
+        try { Invoke-Part $step (Get-ModuleService) } catch { "warning: $_" }
+    }
 }
 exit $code
