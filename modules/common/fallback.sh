@@ -27,12 +27,9 @@ for_settings_files() {
                 elif [ -s "$good" ]; then cmp -s -- "$good" "$file"
                 else ! [ -s "$file" ]; fi
             }
-            copy() {
-                rm -f -- "$good.new" && cp -PpT -- "$1" "$good.new" &&
-                    { [ -L "$1" ] || sync "$good.new"; } && mv -fT -- "$good.new" "$2" &&
-                    sync "${file%/*}/"
-            }
-            '"$1" "$listed" </dev/null
+            copy() { COPY_OF=$1 sh -c "$write" "$2"; }
+            write=$1
+            '"$1" "$listed" "$DURABLE_WRITE" </dev/null
     done
 }
 

@@ -2,6 +2,18 @@
 # Brings data back that somebody has moved out of a replicated directory, leaving a symbolic link.
 # The other node would have only the link. Source this file after services.sh.
 
+# A command that replaces the file $0 with its input, or with the file or link COPY_OF. The
+# temporary file is hidden, so that no pattern in an include finds it.
+# shellcheck disable=SC2016 # for the inner shell
+DURABLE_WRITE='new=${0##*/} && new=${0%/*}/.${new#.}.new && rm -f -- "$new" &&
+    if [ -n "${COPY_OF:-}" ]; then cp -PpT -- "$COPY_OF" "$new"; else cat >"$new"; fi &&
+    { [ -L "$new" ] || sync "$new"; } && mv -fT -- "$new" "$0" && sync "${0%/*}/" ||
+    { rm -f -- "$new"; exit 1; }'
+
+write_durably() {
+    sh -c "$DURABLE_WRITE" "$1"
+}
+
 # Runs the command $2... as the owner of $1, who could otherwise use a link to make root write.
 as_owner_of() {
     owner=$(stat -c %u:%g -- "$1" 2>/dev/null) || return

@@ -20,10 +20,6 @@
 #   note    never
 
 ACCEPTED=${SAFEUSERVAR:-/run}/accepted-settings
-# A command that replaces the file $0 with its input.
-# shellcheck disable=SC2016 # for the inner shell
-DURABLE_WRITE='rm -f -- "$0.new" && cat >"$0.new" && sync "$0.new" && mv -- "$0.new" "$0" &&
-    sync "${0%/*}" || { rm -f -- "$0.new"; exit 1; }'
 
 # shellcheck source=/dev/null
 . "${0%/*}/links.sh"
@@ -33,10 +29,6 @@ DURABLE_WRITE='rm -f -- "$0.new" && cat >"$0.new" && sync "$0.new" && mv -- "$0.
 . "${0%/*}/gate.sh"
 # shellcheck source=/dev/null
 . "${0%/*}/fallback.sh"
-
-write_durably() {
-    sh -c "$DURABLE_WRITE" "$1"
-}
 
 note_settings() (
     umask 077
