@@ -69,6 +69,74 @@ try {
     Expect passes postgresql/check_answer ''
     Expect passes postgresql/confcheck '*' repeated
     Stop-Server INT
+
+    # MariaDB
+    $top, $port = "$PWD/my2", (Get-FreePort)
+    $data, $ini = "$top/data", "$PWD/my2.ini"
+    function Set-Acl {}
+    function Ask { mariadb --no-defaults -N "--socket=$PWD/socket2" -e "$args" 2>&1 }
+    $null = New-Item -ItemType Directory $top, far, linked
+    $null = mariadb-install-db --no-defaults --skip-test-db "--datadir=$data"
+    Set-Content $ini '[mysqld]', "datadir=$data", "port=$port", 'user=root',
+        'bind-address=127.0.0.1', "socket=$PWD/socket2", 'log-bin=binlog', 'sync-binlog=1'
+    $Server.stop, $Server.kill, $Server.Command = 'TERM', 'KILL', "mariadbd --defaults-file=$ini"
+    $env:SERVICES, $env:DIRECTORIES = 'my2', $top
+    Add-Service my2 "$PWD/bin/mysqld.exe --defaults-file=$ini my2"
+    ln -s $PWD/linked $data/stock
+    Expect passes mariadb/postconfig ''
+    Expect passes mariadb/start_prim '*start my2'
+    Ask "CREATE DATABASE shop; CREATE TABLE shop.t DATA DIRECTORY '$PWD/far' SELECT 1 n;" `
+        'CREATE TABLE stock.t SELECT 2 n; CREATE DATABASE crm'
+    Expect fails mariadb/check_answer '* is not replicated: a restart copies it in'
+    Use-FullDisk { Expect-Restart mariadb '*the disk is full*the disk is full start my2' }
+    Expect passes mariadb/check_answer ''
+    Expect fails mariadb/confcheck '*DATA DIRECTORY is not replicated*' repeated
+    Ask 'INSERT shop.t VALUES (4)'
+    # After a crash, the import waits for the recovery.
+    Stop-Server KILL
+    Expect passes mariadb/prestart '*'
+    Expect passes mariadb/start_prim 'start my2'
+    Expect fails mariadb/check_answer '* is not replicated*'
+    Set-Content $data/mysql/havre-tables/shop/t.ibd 'the copy of an interrupted import'
+    Expect-Restart mariadb '*continues on its copy*havre-tables/shop/t.ibd start my2'
+    Expect-Same (Get-ChildItem far/shop -Name) 't.ibd.havre-old-*'
+    Ask 'ALTER TABLE shop.t FORCE; INSERT shop.t VALUES (8)'
+    Expect passes mariadb/check_answer ''
+    Ask 'RENAME TABLE shop.t TO crm.r; RENAME TABLE crm.r TO crm.t'
+    Expect passes mariadb/check_answer ''
+    Ask "CREATE TABLE shop.t DATA DIRECTORY '$PWD/far' SELECT 64 n"
+    Expect fails mariadb/check_answer '*far/shop/t.ibd is not replicated*'
+    Expect-Restart mariadb '*continues on its copy*start my2'
+    Expect-Same (Ask 'SELECT n FROM shop.t') 64
+    Ask 'ALTER TABLE crm.t FORCE'
+    Expect fails mariadb/check_answer '*crm/t.ibd is not replicated*'
+    Expect-Restart mariadb '*continues on its copy*start my2'
+    Ask 'INSERT crm.t VALUES (16)'
+    # The other node has only the replicated directory.
+    Stop-Server KILL
+    rm -r far linked "$top.havre-tables"
+    Expect passes mariadb/confcheck '*' repeated
+    Expect passes mariadb/start_prim 'start my2'
+    $total = 'SELECT sum(n) FROM (SELECT n FROM crm.t UNION SELECT n FROM stock.t) a'
+    Expect-Same (Ask $total) 31
+
+    # An administrator restarts the server on a copy, and drops a database before the next check.
+    Ask 'CREATE DATABASE old; CREATE TABLE old.t SELECT 1 n'
+    Stop-Server TERM
+    cp -a $data $top/moved
+    (Get-Content $ini) -replace '^datadir=.*', "datadir=$top/moved" | Set-Content $ini
+    $null = havre.exe application start
+    Ask 'DROP DATABASE old; INSERT crm.t VALUES (32)'
+    # On Linux, the time of creation is that of the last write, unless it is set.
+    (Get-Item $top/moved/ibtmp1).CreationTime = $Server.Process.StartTime
+    (Get-Item $top/moved/mysql).CreationTime = $Server.Process.StartTime
+    $global:Processes = @(@{ Path = "$PWD/bin/mysqld.exe"; StartTime = Get-Date })
+    Expect passes mariadb/check_answer ''
+    $global:Processes = @()
+    Expect-Restart mariadb 'start my2'
+    rm -r $data/mysql/havre-tables
+    Expect-Restart mariadb 'start my2'
+    Expect-Same (Ask "$total; SELECT n FROM shop.t") '63 64'
 } catch {
     throw "$_`n$(Get-Content "$env:SERVICES.log" -Tail 20)"
 } finally {

@@ -175,6 +175,13 @@ Expect-Line $ini '*logs|log_bin*'
 Remove-Item $data/moved/ibtmp1
 Expect passes mariadb/start_prim '*log_bin had changed*'
 
+# A database that a .sym file puts elsewhere is imported.
+Set-Content $data/moved/far.sym (New-Item -Force far/t.MYD -Value 'a row').DirectoryName
+Expect fails mariadb/check_answer '*/far is not replicated: a restart copies it in'
+Expect passes mariadb/start_prim '*continues on its copy*'
+Expect-Line $data/moved/far.sym "$data/moved/mysql/imported-*-far"
+Expect-Line $data/moved/mysql/imported-*-far/t.MYD 'a row'
+
 # An edit that prevents the start is taken back, but not one that a passing failure has met.
 Add-Content $ini 'tuned=1'
 $global:Starts, $global:StartFails = 0, { ($global:Starts++) -eq 0 }

@@ -53,7 +53,7 @@ function Get-DataDirectory([object] $Service, [hashtable] $Server) {
     (Join-Relative $base (Get-Setting $Server datadir data)).Replace('\', '/').TrimEnd('/')
 }
 
-function Assert-Place([hashtable] $Server, [string] $Data) {
+function Assert-Place([object] $Service, [hashtable] $Server, [string] $Data) {
     Assert-Replicated datadir $Data
     if (-not (Test-Replicated $Data)) { return }
     foreach ($name in 'innodb_data_home_dir', 'innodb_log_group_home_dir', 'innodb_undo_directory',
@@ -69,9 +69,8 @@ function Assert-Place([hashtable] $Server, [string] $Data) {
         Assert-Replicated innodb_directories (Join-Relative $Data $folder)
     }
     Assert-LinkReplicated $Data
-    $links = Get-ChildItem -LiteralPath $Data -Filter *.isl -Recurse -ErrorAction SilentlyContinue
-    foreach ($link in $links) {
-        Assert-Replicated 'a table made with DATA DIRECTORY' "$(Read-File $link.FullName)"
+    foreach ($link in Get-TableLink $Service $Data) {
+        Assert-Replicated 'a table made with DATA DIRECTORY' $link.Source
     }
     foreach ($link in Get-ChildItem -LiteralPath $Data -Filter *.sym -ErrorAction SilentlyContinue) {
         Assert-Replicated "the database of $($link.Name)" "$(Read-File $link.FullName)"
@@ -121,7 +120,7 @@ function Assert-Node([object] $Service) {
         }
     }
     $data = Get-DataDirectory $Service $server
-    Assert-Place $server $data
+    Assert-Place $Service $server $data
     Assert-Durability $server
     if ((Get-Setting $server skip_networking) -in 'on', '1', 'true') {
         Deny-Node 'no client can connect: remove skip_networking from my.ini'
