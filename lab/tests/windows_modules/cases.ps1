@@ -12,7 +12,7 @@ foreach ($file in Get-ChildItem $Modules -Recurse -Filter *.ps1 | Where-Object L
     if ($faults -or $text -cmatch '[^\x00-\x7f]') { throw "$file does not suit version 5.1: $faults" }
 }
 
-foreach ($cases in 'databases', 'servers', 'settings') { & "$PSScriptRoot/$cases.ps1" }
+foreach ($cases in 'databases', 'servers', 'settings', 'strays') { & "$PSScriptRoot/$cases.ps1" }
 
 # Hyper-V
 $env:VM_NAME, $env:DIRECTORIES = 's*', $PWD

@@ -15,7 +15,7 @@ Expect passes sqlserver/confcheck '*Entropy*cannot be read*'
 $Registry.Security = @{ Entropy = [byte[]] (97, 98, 99) }
 Expect passes sqlserver/confcheck '*same: digest of Entropy*data) = BA7816BF8F01CFEA *'
 Expect passes sqlserver/start_prim 'start MSSQL$SHOP start SQLAgent$SHOP'
-Expect passes sqlserver/confcheck '*GRANT VIEW ANY DEFINITION*'
+Expect passes sqlserver/confcheck '*GRANT ALTER ANY DATABASE*'
 $Sql.Rows = @{ master_files = 'D:\SQL data\a.mdf', 'D:\SQL data\..\b.mdf' }
 Expect fails sqlserver/confcheck '* error: a file of a database is not replicated: D:\SQL data\..\b*'
 $Sql.Rows = @{ master_files = 'D:\SQL data\a.mdf'; ALLOWED = 'stock' }

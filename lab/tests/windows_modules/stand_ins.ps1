@@ -77,7 +77,8 @@ function Add-Program([string] $Path, [string] $Script) {
     [IO.File]::SetUnixFileMode($file.FullName, 'UserRead, UserWrite, UserExecute')
 }
 
-# SQL Server's client. $Sql.Rows has the rows for each query that contains the key.
+# SQL Server's client. $Sql.Rows has the rows for each query that contains the key, or a block that
+# returns them for the query's text.
 $global:Sql = @{ Fault = 0; Rows = @{} }
 class SqlFault : Exception { [int] $Number }
 class SqlConnection {
@@ -88,7 +89,9 @@ class SqlConnection {
     [object] CreateCommand() { return $this }
     [object] ExecuteReader() {
         $keys = @($global:Sql.Rows.Keys).Where({ $this.CommandText.Contains($_) })
-        $this.Rows = @($keys | ForEach-Object { $global:Sql.Rows[$_] }).GetEnumerator()
+        $this.Rows = @($keys | ForEach-Object { $global:Sql.Rows[$_] } | ForEach-Object {
+            if ($_ -is [scriptblock]) { & $_ $this.CommandText } else { $_ }
+        }).GetEnumerator()
         return $this
     }
     [bool] Read() { return $this.Rows.MoveNext() }

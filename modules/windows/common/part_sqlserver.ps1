@@ -22,14 +22,15 @@ function Get-Argument([string] $Key, [string] $Option) {
 # Logs in as the caller, and returns the first column of the rows. Returns nothing if the server
 # responds but admits no query, and throws if it does not respond.
 # With -AfterUpgrade, it also throws while the server runs its upgrade scripts.
-function Invoke-Sql([object] $Service, [string] $Query, [switch] $AfterUpgrade) {
+function Invoke-Sql([object] $Service, [string] $Query, [switch] $AfterUpgrade,
+    [int] $LimitS = $AnswerLimitS) {
     $source = "(local)\$(Get-Instance $Service)" -replace '\\MSSQLSERVER$'
     $connection = New-Object System.Data.SqlClient.SqlConnection (
         "Data Source=$source;Integrated Security=true;Connect Timeout=$AnswerLimitS;Pooling=false")
     try {
         $connection.Open()
         $command = $connection.CreateCommand()
-        $command.CommandText, $command.CommandTimeout = $Query, $AnswerLimitS
+        $command.CommandText, $command.CommandTimeout = $Query, $LimitS
         $rows = $command.ExecuteReader()
         while ($rows.Read()) { [string] $rows.GetValue(0) }
     } catch {
@@ -67,7 +68,7 @@ function Assert-Database([object] $Service, [string] $Build) {
     foreach ($file in $files) { Assert-Replicated 'a file of a database' $file }
     if (-not $files) {
         ('warning: the files of the databases cannot be checked: run ' +
-            'GRANT VIEW ANY DEFINITION TO [NT AUTHORITY\SYSTEM]')
+            'GRANT ALTER ANY DATABASE TO [NT AUTHORITY\SYSTEM]')
     }
     # Delayed durability came with SQL Server 2014, whose builds begin with 12.
     if ([int] $Build.Split('.')[0] -lt 12) { return }
@@ -142,6 +143,71 @@ function Test-ShutOut([object] $Service) {
     (Get-Key "$(Get-InstanceKey $Service)\$Tcp").Enabled -eq 0
 }
 
+# Returns the files of the user databases that are online, or that Havre has taken offline. The
+# system databases and snapshots cannot be taken offline.
+function Get-Stray([object] $Service) {
+    $offline = @(Get-OfflineDatabase $Service)
+    $rows = Invoke-Sql $Service (
+        'SELECT d.state_desc COLLATE DATABASE_DEFAULT + NCHAR(9) + d.name + NCHAR(9) + f.name ' +
+        '+ NCHAR(9) + f.physical_name FROM sys.databases d JOIN sys.master_files f ON ' +
+        'f.database_id = d.database_id WHERE d.database_id > 4 AND d.source_database_id IS NULL')
+    foreach ($row in $rows) {
+        $state, $database, $name, $source = $row.Split("`t")
+        if (($state -eq 'ONLINE' -or $database -in $offline) -and (Test-Stray $source)) {
+            [pscustomobject] @{ Source = $source; Database = $database; Name = $name }
+        }
+    }
+}
+
+# The history names the databases that an import has taken offline, so that either node can bring
+# them back after a power cut.
+function Get-OfflineDatabase([object] $Service) {
+    Get-PlaceHistory $Service | Where-Object Name -Like offline:* | Group-Object Name |
+        Where-Object { $_.Group[-1].Value } | ForEach-Object { $_.Name -replace '^offline:' }
+}
+
+function Edit-Database([object] $Service, [string] $Name, [string] $Change) {
+    $statement = "ALTER DATABASE [$($Name.Replace(']', ']]'))] $Change; SELECT 'done'"
+    if (Invoke-Sql $Service $statement -LimitS $ServiceLimitS) { return }
+    throw 'the login is refused'
+}
+
+# Moves the strays beside master. A database stays offline from its first copy to its last switch,
+# so each file is current at whichever place master names. Source: Microsoft, "Move User Databases".
+function Import-Database([object] $Service) {
+    foreach ($files in Get-Stray $Service | Group-Object Database) {
+        $master = (Find-Setting (Get-VitalSetting $Service) '-d').Value
+        Assert-Kept $master
+        Add-PlaceHistory $Service (Format-Setting note "offline:$($files.Name)" yes)
+        try {
+            if ($files.Name -notin (Get-OfflineDatabase $Service)) { continue }
+            Edit-Database $Service $files.Name 'SET OFFLINE WITH ROLLBACK IMMEDIATE'
+        } catch {
+            "warning: $($files.Name) is not replicated, and cannot be taken offline for a copy: $_"
+            continue
+        }
+        foreach ($file in $files.Group) {
+            Import-Stray $Service $file.Source (Get-CopyName (Split-Path $master) $file.Source) {
+                param($Copy)
+                $name, $path = $file.Name, $Copy -replace "'", "''"
+                Edit-Database $Service $file.Database (
+                    "MODIFY FILE (NAME = N'$name', FILENAME = N'$path')")
+            }
+        }
+    }
+}
+
+function Resume-Database([object] $Service) {
+    foreach ($name in Get-OfflineDatabase $Service) {
+        try {
+            Edit-Database $Service $name 'SET ONLINE'
+            Add-PlaceHistory $Service (Format-Setting note "offline:$name" '')
+        } catch {
+            "warning: $name cannot be brought online: $_"
+        }
+    }
+}
+
 # Gives the databases time to recover, because the services that follow need them. A recovery that
 # takes longer is no failure, because the instance responds meanwhile.
 function Complete-Start([object] $Service) {
@@ -154,6 +220,8 @@ function Complete-Start([object] $Service) {
     } catch {
         "warning: $_"
     }
+    try { Import-Database $Service } catch { "warning: $_" }
+    Resume-Database $Service
 }
 
 function Assert-Answer([object] $Service) {

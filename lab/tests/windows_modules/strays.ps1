@@ -1,0 +1,50 @@
+# The cases for data that are created outside the replicated directories. linux_restarts.ps1 has
+# those of PostgreSQL and MariaDB.
+
+# SQL Server. The stand-in has one database, and refuses the statements that match $Shop.Refused.
+$env:SERVICES, $env:DIRECTORIES = 'MSSQL$S', "$PWD/sql's"
+Add-Service 'MSSQL$S' 'C:\sqlservr.exe'
+$Registry.SQL, $Registry.Tcp = @{ S = 'MSSQL16' }, @{ Enabled = 1 }
+$Registry.Parameters = @{ SQLArg0 = "-d$(New-Item -Force $env:DIRECTORIES/master.mdf)" }
+Expect passes sqlserver/postconfig ''
+Expect passes sqlserver/start_prim 'start MSSQL$S'
+$global:Shop = @{ State = 'ONLINE'; Refused = '^$'; Files = [ordered] @{} }
+'rows', 'log' | ForEach-Object { $Shop.Files[$_] = "$(New-Item -Force away/$_ -Value $_)" }
+$Sql.Rows = @{
+    source_database_id = {
+        $Shop.Files.Keys | ForEach-Object { $Shop.State, 'sh]op', $_, $Shop.Files[$_] -join "`t" }
+    }
+    'ALTER DATABASE [sh]]op] ' = {
+        if ($args[0] -match $Shop.Refused) { throw 'refused' }
+        if ($args[0] -match 'SET (\w+)') { $Shop.State = $Matches[1] }
+        if ($args[0] -match "NAME = N'(\w+)', FILENAME = N'((?:[^']|'')*)'\)") {
+            Expect-Same $Shop.State OFFLINE
+            $Shop.Files[$Matches[1]] = $Matches[2].Replace("''", "'")
+        }
+        'done'
+    }
+}
+function Expect-Shop($Pattern) { Expect-Same "$($Shop.State) $($Shop.Files.Values)" $Pattern }
+Expect fails sqlserver/check_answer '*away/rows is not replicated: a restart copies it in'
+Use-FullDisk { Expect passes sqlserver/start_prim '*the disk is full*' }
+foreach ($word in 'OFFLINE', 'MODIFY') {
+    $Shop.Refused = $word
+    Expect passes sqlserver/start_prim '*refused*'
+}
+Expect-Shop 'ONLINE */away/rows */away/log'
+Expect-Same (Get-ChildItem $env:DIRECTORIES -Name) master.mdf
+Expect passes sqlserver/check_answer ''
+# The node dies between the two files, and the next start goes on.
+$Shop.Refused = "'log'|ONLINE"
+Expect passes sqlserver/start_prim '*cannot be brought online*'
+Expect-Shop 'OFFLINE */imported-*-rows */away/log'
+$Shop.Refused = '^$'
+Expect passes sqlserver/start_prim '*away/log is not replicated, so SQL Server continues on*'
+Expect-Shop 'ONLINE */imported-*-rows */imported-*-log'
+Expect-Same (Get-Content (@($Shop.Files.Values) + 'away/rows', 'away/log')) 'rows log rows log'
+# A database that an administrator has taken offline is left alone.
+$Shop.State, $Shop.Files.log = 'OFFLINE', "$PWD/away/log"
+Expect passes sqlserver/check_answer ''
+Expect passes sqlserver/start_prim 'start MSSQL$S'
+Expect-Shop 'OFFLINE * */away/log'
+$Sql.Rows = @{}
