@@ -48,3 +48,45 @@ Expect passes sqlserver/check_answer ''
 Expect passes sqlserver/start_prim 'start MSSQL$S'
 Expect-Shop 'OFFLINE * */away/log'
 $Sql.Rows = @{}
+
+# Oracle. The stand-in of SQL*Plus keeps its state in files, and refuses the statements in "refused".
+$bin = "$PWD/dbhome_2/bin"
+$env:SERVICES, $env:DIRECTORIES = 'OracleServiceS', "$PWD/oradata"
+Add-Program $bin/sqlplus.exe @'
+cd "${0%/*}"
+while read -r line; do
+    ! echo "$line" | grep -qf refused || { echo ORA-00001; continue; }
+    case $line in
+        *'v$instance;') echo "row:$(cat state)" ;;
+        *'v$datafile '*) sed s/^/row:/ files ;;
+        'SHUTDOWN IMMEDIATE') echo DOWN >state ;;
+        'STARTUP MOUNT') ! grep -q DOWN state || echo MOUNTED >state ;;
+        'ALTER DATABASE OPEN;') echo OPEN >state ;;
+        *'RENAME FILE'*) grep -q MOUNTED state || exit 1
+            old=$(echo "$line" | cut -d "'" -f 2) new=$(echo "$line" | cut -d "'" -f 4)
+            sed -i "s,$old,$new," files
+            case $old in */o1_mf_*) rm "$old" ;; esac ;;
+    esac
+done
+'@
+Add-Service OracleServiceS "$bin/ORACLE.EXE S"
+$global:StartFails = { Set-Content $bin/state OPEN }
+Set-Content $bin/files (New-Item -Force oradata/s/system.dbf).FullName
+Set-Content $bin/refused NOTHING
+Expect passes oracle/start_prim 'start OracleServiceS'
+Add-Content $bin/files (New-Item away/a.dbf, away/o1_mf_b_.dbf -Value row).FullName
+Expect fails oracle/check_answer '*away/a.dbf is not replicated: a restart copies it in'
+Use-FullDisk { Expect passes oracle/start_prim '*the disk is full*' }
+foreach ($round in @('SHUTDOWN', '*does not close'), @('RENAME', '*ORA-00001'),
+    @('STARTUP', '*does not close stop OracleServiceS start OracleServiceS')) {
+    Set-Content $bin/refused $round[0]
+    Expect passes oracle/start_prim $round[1]
+    Expect-Same (Get-Content $bin/state, $bin/files) 'OPEN */system.dbf */away/a.dbf */away/o1*'
+    Expect-Same (Get-ChildItem oradata/s -Name) system.dbf
+    Expect passes oracle/check_answer ''
+}
+Set-Content $bin/refused NOTHING
+Expect passes oracle/start_prim '*continues on its copy*continues on its copy*'
+Expect-Same (Get-Content $bin/state, $bin/files) 'OPEN * */s/imported-*-a.dbf */s/imported-*_b_.dbf'
+Expect-Same (Get-Content oradata/s/imported-*, away/*.dbf*) 'row row row row'
+$global:StartFails = { $false }

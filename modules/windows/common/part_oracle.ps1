@@ -80,7 +80,59 @@ function Assert-Node([object] $Service) {
     }
 }
 
+# Returns the data files and the redo logs. The limit is short, because the checker has two other
+# probes.
+function Get-DatabaseFile([object] $Service) {
+    (Invoke-Sql $Service -LimitS 5 -Statements (
+        'SELECT ''row:'' || name FROM v$datafile ORDER BY file#;',
+        'SELECT ''row:'' || member FROM v$logfile;')).Rows
+}
+
+function Get-Stray([object] $Service) {
+    Get-DatabaseFile $Service | Where-Object { Test-Stray $_ } |
+        ForEach-Object { [pscustomobject] @{ Source = $_ } }
+}
+
+# Moves the strays while the database is mounted, because MOVE DATAFILE needs the Enterprise Edition
+# and cannot move a redo log. After a power cut, the service opens the database as usual.
+function Import-Database([object] $Service, [object[]] $Strays) {
+    $folder = Get-DatabaseFile $Service | Where-Object { Test-Replicated $_ } | Split-Path |
+        Select-Object -First 1
+    if (-not $folder) { return }
+    $null = Invoke-Sql $Service 'SHUTDOWN IMMEDIATE', 'STARTUP MOUNT' $ServiceLimitS
+    if ((Read-Column $Service status 'v$instance').Rows -notcontains 'MOUNTED') {
+        return "warning: $($Strays[0].Source) is not replicated, and the database does not close"
+    }
+    foreach ($source in $Strays.Source) {
+        Import-Stray $Service $source (Get-CopyName $folder $source) {
+            param($Copy)
+            # RENAME FILE deletes an Oracle Managed File, so that file gets a second name.
+            $kept = "$source.havre-old"
+            if ((Split-Path -Leaf $source) -like 'o1_mf_*' -and -not [IO.File]::Exists($kept)) {
+                New-Item -ItemType HardLink $kept -Value $source
+            }
+            $old, $new = $source, $Copy -replace "'", "''"
+            $statements = 'SET DEFINE OFF', "ALTER DATABASE RENAME FILE '$old' TO '$new';"
+            $said = Invoke-Sql $Service $statements $ServiceLimitS
+            if ($said.Code -ne 0 -or $said.Lines -match 'ORA-') { throw "$($said.Lines)" }
+        }
+    }
+    $null = Invoke-Sql $Service 'ALTER DATABASE OPEN;' $ServiceLimitS
+}
+
 function Complete-Start([object] $Service) {
+    Wait-Open $Service
+    $strays = @(try { Get-Stray $Service } catch { Write-Verbose 'The checker reports this.' })
+    if (-not $strays) { return }
+    try { Import-Database $Service $strays } catch { "warning: $_" }
+    if ((Read-Column $Service status 'v$instance').Rows -contains 'OPEN') { return }
+    Invoke-Attempt $Service.Name {
+        & "${env:SAFE}havre.exe" application start "--services=$($Service.Name)"
+    }
+    Wait-Open $Service
+}
+
+function Wait-Open([object] $Service) {
     Wait-Answer $Service {
         $status = Read-Column $Service status 'v$instance'
         if ($status.IsRefused) { return "warning: Havre cannot log in as SYSDBA: $LoginRemedy" }
