@@ -90,3 +90,22 @@ Expect passes oracle/start_prim '*continues on its copy*continues on its copy*'
 Expect-Same (Get-Content $bin/state, $bin/files) 'OPEN * */s/imported-*-a.dbf */s/imported-*_b_.dbf'
 Expect-Same (Get-Content oradata/s/imported-*, away/*.dbf*) 'row row row row'
 $global:StartFails = { $false }
+
+# Firebird. A new database has two aliases, which the other node lacks.
+$bin, $data = "$PWD/Firebird_3_0", "$(New-Item -ItemType Directory fb3)"
+$env:SERVICES, $env:DIRECTORIES = 'fb3', $data
+Add-Program $bin/isql.exe ''
+Add-Service fb3 "$bin/firebird.exe"
+Expect passes firebird/postconfig ''
+Expect passes firebird/start_prim 'start fb3'
+$file = New-Item away/crm.fdb -Value row
+Set-Content $bin/databases.conf "crm = $file", "leads=`"$file`" # the same"
+Expect fails firebird/check_answer '*away/crm.fdb is not replicated: a restart copies it in'
+Use-FullDisk { Expect passes firebird/start_prim '*the disk is full start fb3' }
+Expect passes firebird/check_answer ''
+Expect passes firebird/stop_prim '*continues on its copy*' PRIM WAIT
+$copy = Get-Item $data/imported-*
+Expect-Same (Get-Content $bin/databases.conf, $copy, $file) "crm = $copy  leads= $copy #* row row"
+Set-Content $bin/databases.conf ''
+Expect passes firebird/start_prim '*start fb3'
+Expect-Same (Get-Content $bin/databases.conf) "*crm = $copy leads = $copy"

@@ -132,6 +132,42 @@ function Test-Older([string] $Place, [string] $Original) {
 
 function Test-Alias { $true }
 
+# Returns the databases of the aliases that `module config` has not seen. Import-OutsideData handles
+# the other aliases. A database with a .delta file is in the middle of an nbackup.
+function Get-Stray([object] $Service) {
+    $accepted = @(Read-Table (Get-AcceptedFile $Service))
+    if (-not $accepted) { return }
+    $added = @(Get-AddedAlias $Service)
+    $aliases = Get-VitalSetting $Service | Where-Object {
+        $former = (Find-Setting $added $_.Name).Value
+        $_.Kind -eq 'alias' -and $_.Name -notin $accepted.Name -and (Test-Stray $_.Value) -and
+            -not [IO.File]::Exists("$($_.Value).delta") -and
+            -not ($former -and (Test-Older $_.Value $former))
+    }
+    foreach ($same in $aliases | Group-Object { ConvertTo-PlainPath $_.Value }) {
+        [pscustomobject] @{ Source = $same.Group[0].Value; Aliases = @($same.Group.Name) }
+    }
+}
+
+function Import-StoppedStray([object] $Service) {
+    $folder, $top = "$env:DIRECTORIES".Split('|')[0], "$($Service.Folder)/databases.conf"
+    foreach ($stray in Get-Stray $Service) {
+        $names = ($stray.Aliases | ForEach-Object { [regex]::Escape($_) }) -join '|'
+        Import-Stray $Service $stray.Source (Get-CopyName $folder $stray.Source) {
+            param($Copy)
+            # One write changes all aliases of the database, because they must never name two files.
+            foreach ($file in @(Read-Line $Service $top) -like '@*') {
+                Edit-File $file.Substring(1) $Copy {
+                    param($Lines, $New)
+                    $Lines -replace "(?<=^\s*($names)\s*=)[^#{]*", " $($New.Replace('$', '$$')) "
+                }
+            }
+            Add-PlaceHistory $Service @($stray.Aliases |
+                ForEach-Object { Format-Setting added "+$_" $Copy })
+        }
+    }
+}
+
 # An update can reset SecurityDatabase, but only an administrator points an alias at another file.
 function Test-Importable([string] $Name) { $Name -ne 'SecurityDatabase' }
 
