@@ -14,6 +14,7 @@ $Sql.Rows = @{
     source_database_id = {
         $Shop.Files.Keys | ForEach-Object { $Shop.State, 'sh]op', $_, $Shop.Files[$_] -join "`t" }
     }
+    "state <> 0 AND name = N'sh]op'" = { [int] ($Shop.State -ne 'ONLINE') }
     'ALTER DATABASE [sh]]op] ' = {
         if ($args[0] -match $Shop.Refused) { throw 'refused' }
         if ($args[0] -match 'SET (\w+)') { $Shop.State = $Matches[1] }
@@ -31,6 +32,10 @@ foreach ($word in 'OFFLINE', 'MODIFY') {
     $Shop.Refused = $word
     Expect passes sqlserver/start_prim '*refused*'
 }
+# Without the right to alter it, the database is not noted as offline for ever.
+$Shop.Refused = 'ALTER'
+Expect passes sqlserver/start_prim '*cannot be taken offline*'
+Expect-Same (Get-Content -Force $env:DIRECTORIES/.havre-data-*.csv)[-1] '*"offline:sh]op",""'
 Expect-Shop 'ONLINE */away/rows */away/log'
 Expect-Same (Get-ChildItem $env:DIRECTORIES -Name) master.mdf
 Expect passes sqlserver/check_answer ''
@@ -49,7 +54,7 @@ Expect passes sqlserver/start_prim 'start MSSQL$S'
 Expect-Shop 'OFFLINE * */away/log'
 $Sql.Rows = @{}
 
-# Oracle. The stand-in of SQL*Plus keeps its state in files, and refuses the statements in "refused".
+# Oracle. The stand-in of SQL*Plus keeps its state in files, and refuses what "refused" lists.
 $bin = "$PWD/dbhome_2/bin"
 $env:SERVICES, $env:DIRECTORIES = 'OracleServiceS', "$PWD/oradata"
 Add-Program $bin/sqlplus.exe @'

@@ -200,7 +200,10 @@ function Import-Database([object] $Service) {
 function Resume-Database([object] $Service) {
     foreach ($name in Get-OfflineDatabase $Service) {
         try {
-            Edit-Database $Service $name 'SET ONLINE'
+            # The database may have been dropped, or may never have gone offline.
+            $count = Invoke-Sql $Service ('SELECT COUNT(*) FROM sys.databases WHERE state <> 0 ' +
+                "AND name = N'$($name.Replace("'", "''"))'")
+            if ($count -ne '0') { Edit-Database $Service $name 'SET ONLINE' }
             Add-PlaceHistory $Service (Format-Setting note "offline:$name" '')
         } catch {
             "warning: $name cannot be brought online: $_"
