@@ -247,7 +247,9 @@ function Import-Table([object] $Service, [object] $Stray, [string] $Folder) {
     }
     $null = [IO.Directory]::CreateDirectory("$Folder/$database")
     $null = [IO.Directory]::CreateDirectory($TableLinks)
+    Complete-Link $TableLinks
     Import-Stray $Service $Stray.Source "$Folder/$database/$file" {
+        Set-Link "$TableLinks/$database" "$Folder/$database"
         $path = [IO.Path]::GetFullPath("$TableLinks/$database/$file")
         Write-File $link.FullName ([Text.Encoding]::UTF8.GetBytes($path))
         Sync-File $link.FullName

@@ -279,8 +279,9 @@ function Get-StrayLink([string[]] $Folders) {
 # Points a link at another folder. Windows cannot replace a link in one step, so the new one waits
 # beside it, and Complete-Link finishes after a power cut.
 function Set-Link([string] $Link, [string] $Folder) {
-    $null = New-Item -ItemType Junction "$Link.havre-link" -Value ([IO.Path]::GetFullPath($Folder))
     $old = Get-Item -LiteralPath $Link -Force -ErrorAction SilentlyContinue
+    if ((ConvertTo-PlainPath "$($old.Target)") -eq (ConvertTo-PlainPath $Folder)) { return }
+    $null = New-Item -ItemType Junction "$Link.havre-link" -Value ([IO.Path]::GetFullPath($Folder))
     if ($old) { $old.Delete() }
     [IO.Directory]::Move("$Link.havre-link", $Link)
 }
