@@ -1,27 +1,27 @@
 # The cases in which the scripts start and stop real servers. linux_builds.ps1 runs this file.
 $env:SERVICE_LIMIT_S = 60
-$Server = @{}
+$Daemon = @{}
 
 function Stop-Server([string] $Signal) {
-    if (-not $Server.Process) { return }
-    if (-not $Server.Process.HasExited) { sh -c "kill -$Signal $($Server.Process.Id)" }
-    $Server.Process.WaitForExit()
-    $Server.Process = $null
+    if (-not $Daemon.Process) { return }
+    if (-not $Daemon.Process.HasExited) { sh -c "kill -$Signal $($Daemon.Process.Id)" }
+    $Daemon.Process.WaitForExit()
+    $Daemon.Process = $null
 }
 
 function havre.exe($Command, $Step) {
     if ($Step -ne 'confcheck') {
-        if ($Step -ne 'start') { Stop-Server $Server[$Step] }
-        if ($Step -eq 'start' -and -not $Server.Process) {
-            $line = "exec $($Server.Command) >>$env:SERVICES.log 2>&1"
-            $Server.Process = [Diagnostics.Process]::Start('sh', [string[]] ('-c', $line))
-            while (-not ($Server.Process.HasExited -or (& $Server.IsReady))) { Start-Sleep 0.1 }
-            if ($Server.Process.HasExited) { $Server.Process = $null }
+        if ($Step -ne 'start') { Stop-Server $Daemon[$Step] }
+        if ($Step -eq 'start' -and -not $Daemon.Process) {
+            $line = "exec $($Daemon.Command) >>$env:SERVICES.log 2>&1"
+            $Daemon.Process = [Diagnostics.Process]::Start('sh', [string[]] ('-c', $line))
+            while (-not ($Daemon.Process.HasExited -or (& $Daemon.IsReady))) { Start-Sleep 0.1 }
+            if ($Daemon.Process.HasExited) { $Daemon.Process = $null }
         }
-        $Installed[$env:SERVICES].Status = $Server.Process ? 'Running' : 'Stopped'
+        $Installed[$env:SERVICES].Status = $Daemon.Process ? 'Running' : 'Stopped'
         "$Step $env:SERVICES"
     }
-    $global:LASTEXITCODE = [int] ($Step -eq 'start' -and -not $Server.Process)
+    $global:LASTEXITCODE = [int] ($Step -eq 'start' -and -not $Daemon.Process)
 }
 
 function Expect-Restart([string] $Module, [string] $Pattern) {
@@ -36,9 +36,9 @@ try {
     function Ask { $args | psql -XqAt -h 127.0.0.1 -p $port -U postgres 2>&1 }
     install -d -o postgres $data space space2
     $null = sh -c "$asOwner $tools/initdb --no-sync --auth=trust -D $data"
-    $Server.stop, $Server.kill = 'INT', 'QUIT'
-    $Server.Command = "$asOwner $tools/postgres -D $data -k '' -p $port"
-    $Server.IsReady = { "$(Ask 'SELECT 1')" -eq '1' }
+    $Daemon.stop, $Daemon.kill = 'INT', 'QUIT'
+    $Daemon.Command = "$asOwner $tools/postgres -D $data -k '' -p $port"
+    $Daemon.IsReady = { "$(Ask 'SELECT 1')" -eq '1' }
     $env:SERVICES, $env:DIRECTORIES = 'pg2', $data
     Add-Service pg2 "$PWD/bin/pg_ctl.exe runservice -D `"$data`" -t 270"
     Expect passes postgresql/postconfig ''
@@ -79,7 +79,7 @@ try {
     $null = mariadb-install-db --no-defaults --skip-test-db "--datadir=$data"
     Set-Content $ini '[mysqld]', "datadir=$data", "port=$port", 'user=root',
         'bind-address=127.0.0.1', "socket=$PWD/socket2", 'log-bin=binlog', 'sync-binlog=1'
-    $Server.stop, $Server.kill, $Server.Command = 'TERM', 'KILL', "mariadbd --defaults-file=$ini"
+    $Daemon.stop, $Daemon.kill, $Daemon.Command = 'TERM', 'KILL', "mariadbd --defaults-file=$ini"
     $env:SERVICES, $env:DIRECTORIES = 'my2', $top
     Add-Service my2 "$PWD/bin/mysqld.exe --defaults-file=$ini my2"
     ln -s $PWD/linked $data/stock
@@ -128,8 +128,8 @@ try {
     $null = havre.exe application start
     Ask 'DROP DATABASE old; INSERT crm.t VALUES (32)'
     # On Linux, the time of creation is that of the last write, unless it is set.
-    (Get-Item $top/moved/ibtmp1).CreationTime = $Server.Process.StartTime
-    (Get-Item $top/moved/mysql).CreationTime = $Server.Process.StartTime
+    (Get-Item $top/moved/ibtmp1).CreationTime = $Daemon.Process.StartTime
+    (Get-Item $top/moved/mysql).CreationTime = $Daemon.Process.StartTime
     $global:Processes = @(@{ Path = "$PWD/bin/mysqld.exe"; StartTime = Get-Date })
     Expect passes mariadb/check_answer ''
     $global:Processes = @()
@@ -137,9 +137,41 @@ try {
     rm -r $data/mysql/havre-tables
     Expect-Restart mariadb 'start my2'
     Expect-Same (Ask "$total; SELECT n FROM shop.t") '63 64'
+
+    # The checker undoes a SET GLOBAL. Root has a password, and the administrator an init_file.
+    Add-Link @{ mysql = 'mariadb' }
+    Ask "ALTER USER root@localhost IDENTIFIED BY 'secret'"
+    function Ask { mariadb --no-defaults -N "--socket=$PWD/socket2" -psecret -e "$args" 2>&1 }
+    Set-Content own.sql 'INSERT crm.t VALUES (128);'
+    Add-Content $ini "init-file=$PWD/own.sql"
+    $before = (Get-FileHash $ini).Hash
+    Expect-Restart mariadb 'start my2'
+    Expect-Same (Get-FileHash $ini).Hash $before
+    Expect-Same (Ask 'SELECT count(*) FROM crm.t WHERE n = 128') 1
+    foreach ($round in @(0, 0, '*trx_commit was set*sync_binlog was set*', "1`t1"),
+        @(3, 0, '', "3`t0"), @(2, 1, '*trx_commit was set*again', "1`t1")) {
+        Ask "SET GLOBAL innodb_flush_log_at_trx_commit = $($round[0]), sync_binlog = $($round[1])"
+        Expect passes mariadb/check_answer $round[2]
+        Expect-Same (Ask 'SELECT @@innodb_flush_log_at_trx_commit, @@sync_binlog') $round[3]
+    }
+    $login = "--defaults-file=$top/moved/mysql/havre-login.cnf"
+    foreach ($statement in 'SET GLOBAL sync_binlog = 0', 'SELECT * FROM crm.t') {
+        Expect-Same (mariadb $login -h 127.0.0.1 -P $port -e $statement 2>&1) '*denied*'
+    }
+    # A start makes a lost account again, although a power cut has left its lines in my.ini.
+    Ask 'DROP PROCEDURE mysql.havre_sync_binlog; SET GLOBAL sync_binlog = 0'
+    Expect passes mariadb/check_answer 'warning: a SET GLOBAL cannot be undone*'
+    [IO.File]::AppendAllText($ini, "`r`n# Havre, for one start:`r`n[mysqld]`r`ninit_file = x`r`n")
+    Expect-Restart mariadb 'start my2'
+    Expect-Same (Get-FileHash $ini).Hash $before
+    Ask 'SET GLOBAL sync_binlog = 0'
+    $env:ACCEPT_LOSS = 'yes'
+    Expect passes mariadb/check_answer ''
+    $env:ACCEPT_LOSS = ''
+    Expect passes mariadb/check_answer '*sync_binlog was set*'
 } catch {
     throw "$_`n$(Get-Content "$env:SERVICES.log" -Tail 20)"
 } finally {
-    Stop-Server $Server.kill
+    Stop-Server $Daemon.kill
     $env:SERVICE_LIMIT_S = ''
 }

@@ -182,6 +182,13 @@ Expect passes mariadb/start_prim '*continues on its copy*'
 Expect-Line $data/moved/far.sym "$data/moved/mysql/imported-*-far"
 Expect-Line $data/moved/mysql/imported-*-far/t.MYD 'a row'
 
+# A server that fails with the init_file for the checker's account starts without it.
+Add-Program $bin/mysql.exe ''
+$global:StartFails = { (Get-Content $ini) -match 'init_file' }
+Expect passes mariadb/start_prim "warning: cannot make the checker's account*start MySQL80"
+Expect-Same (Get-ChildItem $data/moved/mysql -Name -Filter havre-*) ''
+Remove-Item $bin/mysql.exe
+
 # An edit that prevents the start is taken back, but not one that a passing failure has met.
 Add-Content $ini 'tuned=1'
 $global:Starts, $global:StartFails = 0, { ($global:Starts++) -eq 0 }

@@ -121,6 +121,7 @@ function Initialize-Start([object] $Service) {
     }
     Add-PlaceHistory $Service @($rows)
     Connect-TableCopy $Service
+    try { Initialize-Account $Service } catch { "warning: cannot make the checker's account: $_" }
 }
 
 # A table that was made with DATA DIRECTORY has a link file (.isl) with its path. InnoDB refuses to

@@ -121,8 +121,8 @@ function Restore-Setting([object] $Service) {
     Assert-Start $Service
     Register-Place $Service data, alias
     Save-ReplicatedSetting $Service @(Get-VitalSetting $Service)
-    Initialize-Start $Service
     Add-PlaceHistory $Service (Format-Setting note :node $env:COMPUTERNAME)
+    Initialize-Start $Service
 }
 
 # A part may replace this function, to throw if the service must not start.
