@@ -1,6 +1,8 @@
 # MariaDB or MySQL. See services.ps1.
 $Title, $Pattern = 'MariaDB or MySQL', '^(mysqld|mariadbd)\.exe$'
 . "$PSScriptRoot\mariadb_files.ps1"
+. "$PSScriptRoot\mariadb_tables.ps1"
+. "$PSScriptRoot\mariadb_account.ps1"
 # Each option's values that skip the flush, and a value that does not.
 $Risks = [ordered] @{
     innodb_flush_method = '^(nosync|littlesync)$', 'unbuffered'
@@ -253,93 +255,4 @@ function Assert-Answer([object] $Service) {
 
 function Complete-Start([object] $Service) {
     Wait-Answer $Service ${function:Assert-Answer}
-}
-
-# The checker undoes a SET GLOBAL that gives up durability. Its account can only call procedures
-# that switch durability on, so its password may lie among the data, where both nodes find it.
-$Unsafe = [ordered] @{
-    innodb_flush_log_at_trx_commit = '@@innodb_flush_log_at_trx_commit NOT IN (1, 3)'
-    sync_binlog = '@@log_bin AND @@sync_binlog != 1 AND @@innodb_flush_log_at_trx_commit != 3'
-}
-
-# Returns the path of the option file with the account's password, unless no account is wanted.
-function Get-LoginFile([object] $Service) {
-    $data = Get-AcceptedData $Service
-    if ($data -and $env:ACCEPT_LOSS -ne 'yes') { "$data/mysql/havre-login.cnf" }
-}
-
-function Restore-Durability([object] $Service, [string[]] $Options) {
-    $login, $client = (Get-LoginFile $Service), (Find-Program $Service mariadb, mysql)
-    if (-not [IO.File]::Exists($login)) { return }
-    $Options = @("--defaults-file=$login") + $Options + '--batch', '--skip-column-names'
-    foreach ($name in $Unsafe.Keys) {
-        $said = Invoke-Program $client ($Options + "--execute=SELECT $($Unsafe[$name])") -LimitS 5
-        if ($said.Lines -contains '1') {
-            $said = Invoke-Program $client ($Options + "--execute=CALL mysql.havre_$name") -LimitS 5
-            if ($said.Code -eq 0) { "warning: $name was set to lose writes, and is 1 again" }
-        }
-        if ($said.Code -eq 0) { continue }
-        # The account, its rights or its procedures are gone, so the next start makes them again.
-        if ($said.Lines -match '^ERROR (1044|1045|1130|1227|1305|1370|1449)\b') {
-            [IO.File]::Delete($login)
-        }
-        throw "a SET GLOBAL cannot be undone: $($said.Lines)"
-    }
-}
-
-# Returns the statements that make the account. The procedures run as a second, locked account.
-function Get-AccountStatement([hashtable] $Server, [string] $Password) {
-    $hosts = 'localhost', '127.0.0.1', '::1', (Get-Address $Server) | Sort-Object -Unique
-    $owner, $users = 'havre_definer@localhost', @($hosts -replace '.+', "havre_durability@'`$0'")
-    'SET sql_log_bin = 0;'
-    $Unsafe.Keys | ForEach-Object { "DROP PROCEDURE IF EXISTS mysql.havre_$_;" }
-    "DROP USER IF EXISTS $owner, $($users -join ', ');"
-    "CREATE USER $owner IDENTIFIED BY 'Aa1-$(New-Guid)' ACCOUNT LOCK;"
-    "GRANT SUPER, EXECUTE ON *.* TO $owner;"
-    if ($Server.Product -eq 'MariaDB' -and [version] $Server.Version -ge '10.5') {
-        "GRANT BINLOG ADMIN ON *.* TO $owner;"
-    }
-    $users | ForEach-Object { "CREATE USER $_ IDENTIFIED BY '$Password' PASSWORD EXPIRE NEVER;" }
-    foreach ($name in $Unsafe.Keys) {
-        "CREATE DEFINER = $owner PROCEDURE mysql.havre_$name() SET GLOBAL $name = 1;"
-        "GRANT EXECUTE ON PROCEDURE mysql.havre_$name TO $($users -join ', ');"
-    }
-}
-
-# Replaces the lines that Initialize-Account has appended to an option file with those for the
-# $Script, if any. Every other byte stays, so that fallback.ps1 sees no edit.
-function Set-InitFile([string] $Path, [string] $Script) {
-    $latin1, $mark = [Text.Encoding]::GetEncoding(28591), "`r`n# Havre, for one start:`r`n[mysqld]"
-    $old = if ([IO.File]::Exists($Path)) { $latin1.GetString([IO.File]::ReadAllBytes($Path)) }
-    $new = "$old" -replace "$([regex]::Escape($mark))\r\ninit_file = .*\n"
-    if ($Script) { $new += "$mark`r`ninit_file = $Script`r`n" }
-    if ($new -cne "$old") { Write-File $Path $latin1.GetBytes($new) }
-}
-
-# If the account is missing, starts the server with an init_file that makes it, which needs no
-# password of root. If that start fails, the usual one follows.
-function Initialize-Account([object] $Service) {
-    $file = Get-OptionFile $Service (Get-Server $Service)
-    Set-InitFile $file
-    $login, $client = (Get-LoginFile $Service), (Find-Program $Service mariadb, mysql)
-    if (-not $login -or [IO.File]::Exists($login) -or -not [IO.File]::Exists($client)) { return }
-    $server, $data = (Get-Server $Service), (Get-AcceptedData $Service)
-    $password = "Aa1-$(New-Guid)"
-    # The server runs only one init_file, so the administrator's statements come first.
-    $latin1, $own = [Text.Encoding]::GetEncoding(28591), (Get-Setting $server init_file)
-    $text = if ($own) { $latin1.GetString([IO.File]::ReadAllBytes((Join-Relative $data $own))) }
-    $text = "$text".TrimEnd() -replace '[^;]$', "`$0`n;"
-    $lines = @($text) + (Get-AccountStatement $server $password) + ''
-    try {
-        Write-File "$data/mysql/havre-init.sql" $latin1.GetBytes($lines -join "`n")
-        # The server reads the file from its data directory.
-        Set-InitFile $file mysql/havre-init.sql
-        $null = & "${env:SAFE}havre.exe" application start "--services=$($Service.Name)"
-        if ($LASTEXITCODE -ne 0) { throw 'the server does not start with its init_file' }
-        Complete-Start $Service
-        Write-File $login $latin1.GetBytes("[client]`nuser=havre_durability`npassword=$password`n")
-    } finally {
-        Set-InitFile $file
-        [IO.File]::Delete("$data/mysql/havre-init.sql")
-    }
 }

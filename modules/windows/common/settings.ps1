@@ -6,8 +6,9 @@
 #   Edit-VitalSetting N V   gives the setting N the value V
 #   Test-Data N V           returns whether the data are still at the accepted place V
 #   Test-ShutOut            returns whether clients cannot connect through the virtual IP
-# It may also replace Test-Older, Test-Importable and Get-Stray (places.ps1).
+# It may also replace Test-Older and Test-Importable (places.ps1), and Get-Stray (strays.ps1).
 . "$PSScriptRoot\places.ps1"
+. "$PSScriptRoot\strays.ps1"
 
 # $Source says whether the setting comes from a replicated file.
 function Format-Setting([string] $Kind, [string] $Name, [string] $Value,

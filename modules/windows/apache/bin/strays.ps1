@@ -1,0 +1,1 @@
+../../common/strays.ps1

@@ -1,0 +1,137 @@
+# Imports the tables and databases of MariaDB that are outside the replicated directories.
+# part_mariadb.ps1 sources this file.
+
+# A table that was made with DATA DIRECTORY has a link file (.isl) with its path. InnoDB refuses to
+# rebuild such a table inside the data directory, so it reaches the imported ones through this
+# folder, which has a junction for each database.
+$TableLinks = "$("$env:DIRECTORIES".Split('|')[0].TrimEnd('\', '/')).havre-tables"
+
+function Get-AcceptedData([object] $Service) {
+    $data = (Find-Setting (Get-AcceptedSetting $Service) datadir).Value
+    if ($data -and (Test-Replicated $data) -and (Test-Data $Service datadir $data)) { $data }
+}
+
+# Returns the folder of the imported tables. After a move of the data directory, the junctions still
+# lead to the former one.
+function Get-TableFolder([object] $Service, [string] $Data) {
+    $used = (Find-Setting (Get-PlaceHistory $Service) used:tables).Value
+    if ($used -and (Test-Path -LiteralPath $used)) { $used } else { "$Data/mysql/havre-tables" }
+}
+
+# Returns the link files, each with the Source where its table is. Only a node that has served has
+# the junctions.
+function Get-TableLink([object] $Service, [string] $Data) {
+    $links = Get-ChildItem -LiteralPath $Data -Filter *.isl -Recurse -Depth 1 -ErrorAction Ignore
+    $folder = if ($links) { Get-TableFolder $Service $Data }
+    foreach ($link in $links) {
+        $place = "$(Get-Content -LiteralPath $link.FullName -Encoding UTF8 -ErrorAction Ignore)"
+        # A rebuild can leave the link file of its temporary table behind.
+        if (-not $place -or $link.Name.StartsWith('#sql')) { continue }
+        # A table that is renamed into another database can stay in the former one's folder.
+        $base, $table = $place -split '[\\/](?=[^\\/]+[\\/][^\\/]+$)'
+        $isLinked = (ConvertTo-PlainPath $base) -eq (ConvertTo-PlainPath $TableLinks)
+        $isImported = [IO.File]::Exists("$folder/$table") -or -not [IO.File]::Exists($place)
+        if ($isLinked -and $isImported) { $place = "$folder/$table" }
+        [pscustomobject] @{ Source = Join-Relative $Data $place; TableLink = $link }
+    }
+}
+
+function Get-Stray([object] $Service) {
+    $data = Get-AcceptedData $Service
+    if (-not $data) { return }
+    Get-StrayLink $data
+    foreach ($link in Get-ChildItem -LiteralPath $data -Filter *.sym) {
+        $source = "$(Read-File $link.FullName)".Trim()
+        if ((Test-Stray $source) -and [IO.Directory]::GetFileSystemEntries($source)) {
+            [pscustomobject] @{ Source = $source; Link = $link.FullName }
+        }
+    }
+    Get-TableLink $Service $data | Where-Object { Test-Stray $_.Source }
+}
+
+# Renames a file or folder, if it exists, so that its name is free again.
+function Move-Aside([string] $Path) {
+    if (-not (Test-Path -LiteralPath $Path)) { return }
+    [IO.Directory]::Move($Path, "$Path.havre-old-$("$(New-Guid)".Substring(0, 8))")
+}
+
+# Makes this node's junctions lead to the imported tables, which follow a moved data directory.
+function Connect-TableCopy([object] $Service) {
+    $data = Get-AcceptedData $Service
+    if (-not $data) { return }
+    $folder, $own = (Get-TableFolder $Service $data), "$data/mysql/havre-tables"
+    if (-not (Test-Path -LiteralPath $folder)) { return }
+    if ($folder -ne $own) {
+        try {
+            Move-Aside $own
+            Copy-Data $folder $own (Get-Acl -LiteralPath $folder)
+            $folder = $own
+        } catch {
+            "warning: the imported tables stay in ${folder}: $_"
+        }
+    }
+    Add-PlaceHistory $Service (Format-Setting note used:tables $folder)
+    $null = [IO.Directory]::CreateDirectory($TableLinks)
+    $permissions = Get-Acl -LiteralPath $folder
+    # The inherited permissions would be lost, because the parent is another one.
+    if ($permissions) { $permissions.SetAccessRuleProtection($true, $true) }
+    Set-Acl -LiteralPath $TableLinks -AclObject $permissions
+    Complete-Link $TableLinks
+    foreach ($database in Get-ChildItem -LiteralPath $folder -Directory) {
+        $link = "$TableLinks/$($database.Name)"
+        $old = Get-Item -LiteralPath $link -Force -ErrorAction SilentlyContinue
+        if ($old -and -not $old.LinkType) { Move-Aside $link }
+        Set-Link $link $database.FullName
+    }
+}
+
+function Import-StoppedStray([object] $Service) {
+    $data = Get-AcceptedData $Service
+    if (-not $data) { return }
+    Complete-Link $data
+    # After a crash, which leaves ibtmp1 behind, the recovery needs each table at its old place. The
+    # checker then asks for a clean restart.
+    if (Test-Path -LiteralPath "$data/ibtmp1") { return }
+    $folder = Get-TableFolder $Service $data
+    # The server makes a real folder among the junctions if it rebuilds a table of another database.
+    foreach ($real in Get-ChildItem -LiteralPath $TableLinks -Directory -ErrorAction Ignore) {
+        if ($real.LinkType -or $real.Name -like '*.havre-*') { continue }
+        $copy = "$folder/$($real.Name)"
+        if (-not (Test-Path -LiteralPath $copy)) { Import-Stray $Service $real.FullName $copy {} }
+    }
+    foreach ($stray in Get-Stray $Service) {
+        if ($stray.TableLink) { Import-Table $Service $stray $folder; continue }
+        # A folder directly in the data directory would count as a database.
+        Import-Stray $Service $stray.Source (Get-CopyName "$data/mysql" $stray.Source) {
+            param($Copy)
+            if ($stray.Link -notlike '*.sym') { return Set-Link $stray.Link $Copy }
+            Write-File $stray.Link ([Text.Encoding]::UTF8.GetBytes($Copy))
+            Sync-File $stray.Link
+        }
+    }
+}
+
+function Import-Table([object] $Service, [object] $Stray, [string] $Folder) {
+    $link = $Stray.TableLink
+    $database, $file = $link.Directory.Name, "$($link.BaseName).ibd"
+    # The name may be taken by the copy of an interrupted import, or by a renamed table.
+    $used = @(Get-TableLink $Service $link.Directory.Parent.FullName).Source |
+        ForEach-Object { ConvertTo-PlainPath $_ }
+    $target = "$Folder/$database/$file"
+    if ((ConvertTo-PlainPath $target) -notin $used) { Move-Aside $target }
+    $taken = Get-Item -LiteralPath "$TableLinks/$database" -Force -ErrorAction Ignore
+    if (($taken -and -not $taken.LinkType) -or (Test-Path -LiteralPath $target)) {
+        $database = Split-Path -Leaf (Get-CopyName $Folder $database)
+    }
+    $null = [IO.Directory]::CreateDirectory("$Folder/$database")
+    $null = [IO.Directory]::CreateDirectory($TableLinks)
+    Complete-Link $TableLinks
+    Import-Stray $Service $Stray.Source "$Folder/$database/$file" {
+        Set-Link "$TableLinks/$database" "$Folder/$database"
+        $path = [IO.Path]::GetFullPath("$TableLinks/$database/$file")
+        Write-File $link.FullName ([Text.Encoding]::UTF8.GetBytes($path))
+        Sync-File $link.FullName
+        # The original would keep the application from creating that table again.
+        try { Move-Aside $Stray.Source } catch { Write-Verbose 'The original keeps its name.' }
+    }
+}

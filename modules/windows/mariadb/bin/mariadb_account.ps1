@@ -1,0 +1,1 @@
+../../common/mariadb_account.ps1

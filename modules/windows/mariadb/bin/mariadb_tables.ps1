@@ -1,0 +1,1 @@
+../../common/mariadb_tables.ps1
