@@ -1,13 +1,15 @@
 # shellcheck shell=sh
-# Goes back to the settings that last started, if an edit keeps the application from starting. The
-# edit may be replicated, or on the only node that is left. Source this file after services.sh and
-# links.sh.
+# Goes back to the last good settings, if an edit keeps the application from starting. The edit may
+# be replicated, or on the only node that is left. Source this file after services.sh and links.sh.
 #
 # A symbolic link and its target are two settings files. These files lie beside the file NAME:
-#   .NAME.havre-good    the file at the last successful start; empty if it did not exist
-#   .NAME.havre-edit    the edited file, while the good one is tried; empty if it was deleted
-#   .NAME.havre-failed  the edited file, once it is known to prevent the start
+#   .NAME.havre-good     the file that last started or was accepted; empty if it did not exist
+#   .NAME.havre-started  the file that last started, while the good one has only been accepted
+#   .NAME.havre-edit     the edited file, while the good one is tried; empty if it was deleted
+#   .NAME.havre-failed   the edited file, once it is known to prevent the start
 
+# This file exists until a start has succeeded, so that no checker keeps a version that is on trial.
+ON_TRIAL=${SAFEUSERVAR:-/run}/settings-on-trial
 # A start that fails later than this has read its settings, and each attempt delays the failover.
 SETTINGS_FAILURE_S=60
 
@@ -17,8 +19,9 @@ for_settings_files() {
         [ -n "$listed" ] || continue
         # shellcheck disable=SC2016 # for the inner shell
         as_owner_of "${listed%/*}/." sh -c 'file=$0 good=${0%/*}/.${0##*/}.havre-good
-            edit=${good%good}edit failed=${good%good}failed
+            edit=${good%good}edit failed=${good%good}failed started=${good%good}started
             exists() { [ -L "$1" ] || [ -e "$1" ]; }
+            [ "$2" != started ] || ! exists "$started" || good=$started
             is_filled() { [ -L "$1" ] || [ -s "$1" ]; }
             make_empty() { rm -f -- "$1" && : >"$1"; }
             is_good() {
@@ -29,7 +32,7 @@ for_settings_files() {
             }
             copy() { COPY_OF=$1 sh -c "$write" "$2"; }
             write=$1
-            '"$1" "$listed" "$DURABLE_WRITE" </dev/null
+            '"$1" "$listed" "$DURABLE_WRITE" "${FALLBACK_TO:-}" </dev/null
     done
 }
 
@@ -37,6 +40,10 @@ for_settings_files() {
 {
     KEEP_GOOD='if [ -e "$file" ] && is_filled "$file"; then is_good || copy "$file" "$good"
         elif is_filled "$good" || ! exists "$good"; then make_empty "$good"; fi'
+    KEEP_STARTED='if exists "$started"; then :; elif exists "$good"; then copy "$good" "$started"
+        else sh -c "$write" "$started"; fi || exit'
+    DROP_STARTED='! exists "$started" || ! is_good || rm -f -- "$started"'
+    LIST_STARTED='! exists "$started" || echo "$started"'
     LIST_GOOD='! exists "$good" || echo "$good"'
     LIST_LEFT='! exists "$edit" || printf "%s\n" "$file"'
     LIST_DELETED='is_filled "$edit" || echo "$edit"'
@@ -48,7 +55,7 @@ for_settings_files() {
         elif exists "$edit"; then rm -f -- "$file" "$edit"; fi'
     GIVE_EDIT_UP='exists "$edit" && mv -fT -- "$edit" "$failed" || exit
         sync "${file%/*}"
-        echo "warning: $file prevented the start, so the version that last started is back." \
+        echo "warning: $file prevented the start, so the last good version is back." \
             "The edited file is $failed"'
 }
 
@@ -81,20 +88,65 @@ stop_attempt() {
 start_or_fall_back() {
     set -- "$1" "$(with_missing_files "$(with_targets "$2")")"
     for_settings_files "$PUT_EDIT_BACK" "$2"
+    touch -- "$ON_TRIAL"
     began=$(seconds_since_boot)
     if ! ("$1"); then
         [ $(($(seconds_since_boot) - began)) -lt $SETTINGS_FAILURE_S ] || exit 1
-        edited=$(for_settings_files "$LIST_EDITED" "$2" | sort -u)
-        [ -n "$edited" ] && [ -n "$(for_settings_files "$LIST_GOOD" "$2")" ] || exit 1
-        if ! start_without_edits "$1" "$edited"; then
-            for_settings_files "$PUT_EDIT_BACK" "$edited"
-            exit 1
-        fi
-        for_settings_files "$GIVE_EDIT_UP" "$edited"
+        # Some settings are accepted by a running application, and still prevent its start.
+        fall_back good "$@" || {
+            [ -n "$(for_settings_files "$LIST_STARTED" "$2")" ] && fall_back started "$@"
+        } || exit 1
     fi
-    for_settings_files "$KEEP_GOOD" "$2"
+    for_settings_files "$KEEP_GOOD; $DROP_STARTED" "$2"
+    rm -f -- "$ON_TRIAL"
     return 0
 }
+
+# Starts with the function $2 and the versions $1, good or started, of the files $3.
+fall_back() (
+    FALLBACK_TO=$1
+    edited=$(for_settings_files "$LIST_EDITED" "$3" | sort -u)
+    [ -n "$edited" ] && [ -n "$(for_settings_files "$LIST_GOOD" "$3")" ] || exit 1
+    if ! start_without_edits "$2" "$edited"; then
+        for_settings_files "$PUT_EDIT_BACK" "$edited"
+        exit 1
+    fi
+    for_settings_files "$GIVE_EDIT_UP" "$edited"
+    exit 0
+)
+
+# Prints a checksum that changes whenever one of the files in the list $1 does.
+fingerprint() {
+    say "$1" | xargs -rd '\n' stat -L -c '%n %i %s %z' -- 2>&1 | cksum
+}
+
+this_minute() {
+    say " $(($(seconds_since_boot) / 60))"
+}
+
+# Takes the files in the list $2 for good, if they have changed and the function $1 says that the
+# running application accepts them. It asks again after a minute, because the cause of a refusal may
+# lie in another file.
+keep_if_accepted() (
+    asked=${SAFEUSERVAR:-/run}/asked-$1 state=$(fingerprint "$2")
+    case $(cat "$asked" 2>/dev/null) in "$state" | "$state$(this_minute)") exit 0 ;; esac
+    ! [ -e "$ON_TRIAL" ] || exit 0
+    edited=$(for_settings_files "$LIST_EDITED" "$(with_missing_files "$(with_targets "$2")")")
+    if [ -z "$edited" ] || { "$1" && [ "$state" = "$(fingerprint "$2")" ]; }; then
+        for_settings_files "$KEEP_STARTED; $KEEP_GOOD" "$edited"
+    else
+        state=$state$(this_minute)
+    fi
+    say "$state" >"$asked"
+)
+
+# Takes the text $2 for the good version of the file $1, although it has never started here.
+offer_as_good() (
+    export OFFERED="$2"
+    # shellcheck disable=SC2016 # for the inner shell
+    for_settings_files "$KEEP_STARTED"'; umask 027
+        printf "%s\n" "$OFFERED" | sh -c "$write" "$good"' "$(realpath -m -- "$1")"
+)
 
 # Prints the files $1, and those beside them that were deleted since the last start, or that an
 # interrupted attempt has put aside. A pattern in an include no longer finds them.

@@ -35,6 +35,10 @@ configuration_files() {
     [ -z "${NGINX_CONF:-}" ] || with_includes "$NGINX_CONF" 4
 }
 
+is_valid() {
+    in_time "$NGINX" -t -q -c "$NGINX_CONF"
+}
+
 # Prints the file $1 and the files that it includes, up to $2 levels deep.
 with_includes() {
     printf '%s\n' "$1"
