@@ -1,6 +1,7 @@
 # shellcheck shell=sh
 # Brings data back that somebody has moved out of a replicated directory, leaving a symbolic link.
-# The other node would have only the link. Source this file after services.sh.
+# The other node would have only the link. Also has the safe ways to write a file. Source this file
+# after services.sh.
 
 # A command that replaces the file $0 with its input, or with the file or link COPY_OF. The
 # temporary file is hidden, so that no pattern in an include finds it.

@@ -1,6 +1,8 @@
 //! Tests that the shipped modules follow the same rules as users' modules.
 #![cfg(unix)]
 
+#[path = "modules/clients.rs"]
+mod clients;
 #[path = "modules/settings.rs"]
 mod settings;
 

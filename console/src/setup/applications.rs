@@ -106,8 +106,8 @@ const ON_LINUX: &[KnownApplication] = &[
         about: words::about_database,
         mode: ServiceMode::Mirror,
         template: template!(
-            "postgresql": "check_answer", "clients.sh", "fallback.sh", "links.sh",
-            "postgresql.sh", "start_prim", "stop_prim"
+            "postgresql": "carry.sh", "check_answer", "clients.sh", "fallback.sh", "links.sh",
+            "postgresql.sh", "start_prim", "stop_prim", "tls.sh"
         ),
         questions: &[
             ADDRESS,
@@ -125,7 +125,9 @@ const ON_LINUX: &[KnownApplication] = &[
         title: |_| "MariaDB, MySQL".to_owned(),
         about: words::about_database,
         mode: ServiceMode::Mirror,
-        template: template!(database "mariadb", "folders.sh", "tables.sh"),
+        template: template!(
+            database "mariadb", "carry.sh", "folders.sh", "tables.sh", "tls.sh"
+        ),
         questions: &[ADDRESS, SERVICES, (DIRECTORY, AnswerKind::Folder, "/var/lib/mysql")],
         adapt: |text, _| text,
         find: || first_service(&["mariadb", "mysql", "mysqld"]),
@@ -137,7 +139,7 @@ const ON_LINUX: &[KnownApplication] = &[
         title: |_| "Redis, Valkey".to_owned(),
         about: words::about_database,
         mode: ServiceMode::Mirror,
-        template: template!(database "redis"),
+        template: template!(database "redis", "carry.sh", "tls.sh"),
         questions: &[ADDRESS, SERVICES, (DIRECTORY, AnswerKind::Folder, "/var/lib/redis")],
         adapt: |text, _| text,
         find: || first_service(&["redis-server", "redis"]).or_else(valkey),

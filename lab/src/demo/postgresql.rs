@@ -30,6 +30,8 @@ const COMMON: &str = include_str!("../../../modules/common/common.sh");
 const SERVICES: &str = include_str!("../../../modules/common/services.sh");
 const LINKS: &str = include_str!("../../../modules/common/links.sh");
 const FALLBACK: &str = include_str!("../../../modules/common/fallback.sh");
+const CARRY: &str = include_str!("../../../modules/common/carry.sh");
+const TLS: &str = include_str!("../../../modules/common/tls.sh");
 const CLIENTS: &str = include_str!("../../../modules/postgresql/bin/clients.sh");
 const FUNCTIONS: &str = include_str!("../../../modules/postgresql/bin/postgresql.sh");
 const PRESTART: &str = include_str!("../../../modules/postgresql/bin/prestart");
@@ -92,6 +94,8 @@ impl PostgreSql {
             ("services.sh", SERVICES.to_owned()),
             ("links.sh", LINKS.to_owned()),
             ("fallback.sh", FALLBACK.to_owned()),
+            ("carry.sh", CARRY.to_owned()),
+            ("tls.sh", TLS.to_owned()),
             ("clients.sh", CLIENTS.to_owned()),
             ("postgresql.sh", format!("{places}{FUNCTIONS}")),
             ("prestart", PRESTART.to_owned()),

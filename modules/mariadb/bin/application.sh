@@ -10,6 +10,10 @@
 . "${0%/*}/tables.sh"
 # shellcheck source=/dev/null
 . "${0%/*}/folders.sh"
+# shellcheck source=/dev/null
+. "${0%/*}/carry.sh"
+# shellcheck source=/dev/null
+. "${0%/*}/tls.sh"
 
 keep_installed mariadb mysql mysqld
 
@@ -19,6 +23,7 @@ ADMIN=$(first_program mariadb-admin mysqladmin)
 CLIENT=$(first_program mariadb mysql)
 PERSISTED=mysqld-auto.cnf
 SERVER_GROUPS='mysqld|server|client-server|galera|mariadbd?'
+TLS_FILES='ssl_cert ssl_key ssl_ca ssl_crl'
 
 # Prints the server's configured options as NAME=VALUE. `--help` would also print the defaults, but
 # is not used because it writes to the data directory.
@@ -215,9 +220,41 @@ set_option() (
     set_in_files "${1:-log_bin}" "$2" $(unset IFS; all_option_files)
 )
 
+# The last of these options says whether TLS is off. Broken option files name no options at all.
+tls_settings() {
+    look_at_server 2>/dev/null && say "$OPTIONS" | grep -q '^[a-z].*=' || return
+    say "skip_ssl $(say "$OPTIONS" | grep -E '^(skip_|disable_)?ssl(_cert|_key|_ca)?=' | tail -n 1 |
+        grep -ciE '^(skip|disable)_|^ssl=(0|off|false)$')"
+    for name in $TLS_FILES; do say "$name $(setting "$name")"; done
+}
+
+serves_tls() {
+    [ "$(tls_value "$1" skip_ssl)" = 0 ] && [ -n "$(tls_value "$1" ssl_cert)" ]
+}
+
+change_tls() {
+    [ "$1" = skip_ssl ] || set_option "$1" "${2:+$1 = \"$2\"}"
+    [ "$1" != skip_ssl ] || for name in $(options | grep -oE '^(skip_|disable_)?ssl='); do
+        set_option "${name%=}" ''
+    done
+}
+
+# The server would take a folder directly in the data directory for a database.
+# shellcheck disable=SC2034 # for carry.sh
+carry() {
+    CARRY_DATA=$(accepted datadir)
+    CARRY_HOME=$CARRY_DATA/mysql
+    with_servers_copies "$@"
+}
+
+before_attempts() {
+    ! [ -e "$ACCEPTED" ] || ! look_at_server 2>/dev/null || carry adopt_tls
+}
+
 while_running() {
     send_record
     [ -e "$ACCEPTED" ] || return 0
+    carry publish_tls "$(settings_files)"
     [ "${ACCEPT_LOSS:-no}" = yes ] || restore_durability
     link=$(outside_tables "$(accepted datadir)" | head -n 1)
     [ -z "$link" ] || fail "the table behind $link is not replicated: a restart copies it back"

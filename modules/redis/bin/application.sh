@@ -5,6 +5,12 @@
 
 # shellcheck source=/dev/null
 . "${0%/*}/settings.sh"
+# shellcheck source=/dev/null
+. "${0%/*}/carry.sh"
+# shellcheck source=/dev/null
+. "${0%/*}/tls.sh"
+
+TLS_FILES='tls-cert-file tls-key-file tls-ca-cert-file'
 
 keep_installed redis-server redis valkey-server valkey
 
@@ -47,11 +53,68 @@ look_at_server() {
 }
 
 settings_files() {
-    ! look_at_server 2>/dev/null || with_includes "$REDIS_CONF" 8
+    look_at_server 2>/dev/null || return 0
+    with_includes "$REDIS_CONF" 8
+    # Only a file that was once a valid ACL file counts, because the server's user can name any.
+    set -- "$(setting aclfile)"
+    ! [ -s "${1%/*}/.${1##*/}.havre-good" ] || say "$1"
+}
+
+# Prints the set for carry.sh, if the ACL file is not replicated.
+user_sets() {
+    set -- "$(setting aclfile)"
+    case $1 in /*) is_replicated "$1" || say "shared$TAB$1" ;; esac
+}
+
+tls_settings() {
+    [ -s "$REDIS_CONF" ] || return
+    for name in tls-port tls-auth-clients $TLS_FILES; do say "$name $(setting "$name")"; done
+}
+
+serves_tls() {
+    tls_value "$1" tls-port | grep -q '^[1-9]'
+}
+
+change_tls() {
+    replace_lines "$1" "${2:+$1 \"$2\"}"
+}
+
+# shellcheck disable=SC2034 # for carry.sh
+carry() {
+    [ -e "$ACCEPTED" ] || return 0
+    CARRY_DATA=$(accepted dir)
+    CARRY_HOME=$CARRY_DATA
+    with_servers_copies "$@"
+}
+
+adopt_client_files() {
+    adopt_tls
+    user_sets | adopt_sets
+}
+
+publish_client_files() {
+    publish_tls "$(with_includes "$REDIS_CONF" 8)"
+    sets=$(user_sets)
+    [ -n "$sets" ] || return 0
+    open_copies
+    [ -z "$(say "$sets" | for_sets next_stamp)" ] || users_are_valid || return 0
+    say "$sets" | for_sets publish_set
+    keep_if_accepted users_are_valid "${sets#*"$TAB"}"
+}
+
+# The lines of an ACL file are also valid settings, apart from their quotes. The last argument makes
+# the server exit after reading them.
+users_are_valid() {
+    users=$(as_application timeout 5 cat -- "$(setting aclfile)") &&
+        ! say "$users" | grep -qvE '^\s*(user\s|$)' &&
+        say "$users" | tr -d "\"'" | as_application timeout -k 1 "$ANSWER_LIMIT_S" "$SERVER" - \
+            --port end-of-file 2>&1 | grep -q '^>>> .port.*end-of-file'
 }
 
 before_attempts() {
     look_at_server 2>/dev/null || return 0
+    carry adopt_client_files
+    look_at_server
     EDITED_SETTINGS=$SETTINGS
     # A limit or a user may have been deleted, unless it is in a file that is missing.
     ! settings_files | xargs -d '\n' ls >/dev/null 2>&1 || EDITED_SETTINGS=$(printf '%s\n' \
@@ -186,7 +249,9 @@ restore_setting() {
 # `CONFIG SET appendonly no` leaves a stale append-only file, which the next start would load.
 while_running() {
     send_record
-    [ "${ACCEPT_LOSS:-no}" != yes ] && look_at_server && has_append_only_file || return 0
+    look_at_server || return 0
+    carry publish_client_files
+    [ "${ACCEPT_LOSS:-no}" != yes ] && has_append_only_file || return 0
     pid=$(unit_property MainPID "$(in_order | head -n 1)")
     if [ "$pid" = 0 ] && [ -z "$(ask ping)" ]; then
         continue_from_snapshot

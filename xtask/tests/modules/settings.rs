@@ -243,59 +243,6 @@ fn redis_falls_back_with_its_edited_users_and_with_enough_databases() {
 }
 
 #[test]
-fn postgresql_takes_the_last_primarys_client_rules() {
-    havre_harness::need::programs(&["setpriv"]);
-    let node = CheckedNode::new(&[("pg_ctl", ""), ("psql", r#"grep -c typo "$RULES"; exit 0"#)]);
-    let run = |name: &str, commands: &str| {
-        let script = r#"PGOWNER=$(id -un) PGBIN=$SAFEUSERVAR PGDATA=$DIRECTORY
-            SAFEUSERVAR=$SAFEUSERVAR/$NODE; PGCONF=$SAFEUSERVAR/postgresql.conf
-            for part in postgresql clients services links fallback; do . "${0%/*}/$part.sh"; done
-            export RULES; mkdir -p "$SAFEUSERVAR"; cd "$SAFEUSERVAR"
-            eval "$COMMANDS"; echo error: $(cat "$RULES" apps more/* 2>/dev/null)"#;
-        let output = node.refusals("postgresql", script, &[("NODE", name), ("COMMANDS", commands)]);
-        output.trim_start_matches("error: ").trim_end().to_owned()
-    };
-    let start = |name| run(name, "for_rules adopt; for_rules publish");
-    let edit = |commands: &str| run("a", &format!("{commands}; publish_edited_rules"));
-    let checksums = || ["a", "b"].map(|it| run(it, "echo error: $(remote_rules_checksum); exit"));
-    for name in ["a", "b"] {
-        run(name, r#"echo "host first" >"$RULES""#);
-    }
-    edit(r#"echo "host second" >"$RULES""#);
-    assert_eq!(checksums()[0], checksums()[1], "a failover would keep the rules");
-    edit(r#"echo "host typo" >>"$RULES""#);
-    assert_eq!(start("b"), "host second");
-    assert_eq!(node.read("a/.pg_hba.conf.havre-good"), "host second\n");
-
-    run("a", r#"echo "host third" >"$RULES""#);
-    assert_ne!(checksums()[0], checksums()[1]);
-    assert_eq!([start("a"), start("b")], ["host third", "host third"]);
-
-    run("b", r#"echo "host on both" >"$RULES""#);
-    edit(r#"echo "host on both" >"$RULES""#);
-    edit(r#"echo "host third" >"$RULES""#);
-    assert_eq!(start("b"), "host third", "the primary has revoked that rule");
-    assert_eq!(node.read("b/.pg_hba.conf.havre-replaced"), "host on both\n");
-
-    let unchecked =
-        |rules| run("a", &format!("PGBIN=none; echo {rules} >$RULES; publish_edited_rules 2>&-"));
-    unchecked("host unchecked");
-    unchecked("host typo");
-    let failover = r#"PGLOG=log; start() { ! grep -H typo "$RULES" >log; }
-        for_rules adopt; start_with_valid_rules start; for_rules publish"#;
-    assert_eq!([run("b", failover), start("a")], ["host unchecked"; 2]);
-
-    edit(
-        r#"printf 'host x,@apps\ninclude_dir more\n' >"$RULES"; echo shop >apps
-        mkdir more; echo host fourth >more/new.conf"#,
-    );
-    assert_eq!(checksums()[0], checksums()[1]);
-    assert_eq!(start("b"), "host x,@apps include_dir more shop host fourth");
-    edit("rm more/new.conf");
-    assert_eq!([start("a"), start("b")], ["host x,@apps include_dir more shop"; 2]);
-}
-
-#[test]
 fn only_an_edit_that_prevents_the_start_is_taken_back() {
     havre_harness::need::programs(&["setpriv"]);
     let node = CheckedNode::new(&[]);
