@@ -126,7 +126,7 @@ const ON_LINUX: &[KnownApplication] = &[
         about: words::about_database,
         mode: ServiceMode::Mirror,
         template: template!(
-            database "mariadb", "carry.sh", "folders.sh", "tables.sh", "tls.sh"
+            database "mariadb", "carry.sh", "folders.sh", "logins.sh", "tables.sh", "tls.sh"
         ),
         questions: &[ADDRESS, SERVICES, (DIRECTORY, AnswerKind::Folder, "/var/lib/mysql")],
         adapt: |text, _| text,

@@ -11,6 +11,8 @@
 # shellcheck source=/dev/null
 . "${0%/*}/folders.sh"
 # shellcheck source=/dev/null
+. "${0%/*}/logins.sh"
+# shellcheck source=/dev/null
 . "${0%/*}/carry.sh"
 # shellcheck source=/dev/null
 . "${0%/*}/tls.sh"
@@ -20,7 +22,6 @@ keep_installed mariadb mysql mysqld
 # Red Hat installs the server outside PATH.
 SERVER=$(first_program mariadbd mysqld /usr/libexec/mariadbd /usr/libexec/mysqld)
 ADMIN=$(first_program mariadb-admin mysqladmin)
-CLIENT=$(first_program mariadb mysql)
 PERSISTED=mysqld-auto.cnf
 SERVER_GROUPS='mysqld|server|client-server|galera|mariadbd?'
 TLS_FILES='ssl_cert ssl_key ssl_ca ssl_crl'
@@ -260,22 +261,19 @@ while_running() {
     [ -z "$link" ] || fail "the table behind $link is not replicated: a restart copies it back"
 }
 
-# Undoes a SET GLOBAL that gives up durability. That needs root's login without a password, which
-# MariaDB has by default, or the password in root's .my.cnf.
+# Undoes a SET GLOBAL that gives up durability.
 restore_durability() {
     socket=$(setting socket)
-    for name in $(ask "select concat_ws(' ',
+    if ! unsafe=$(ask "select concat_ws(' ',
         if(@@innodb_flush_log_at_trx_commit in (1, 3), null, 'innodb_flush_log_at_trx_commit'),
         if(@@log_bin and @@sync_binlog != 1 and @@innodb_flush_log_at_trx_commit != 3,
-            'sync_binlog', null))"); do
+            'sync_binlog', null))"); then
+        note_lockout
+    fi
+    for name in $unsafe; do
         ! ask "set global $name = 1" ||
             say "warning: the server ran with a $name that loses writes: switching it back"
     done
-}
-
-ask() {
-    HOME=~root ANSWER_LIMIT_S=2 in_time "$CLIENT" --host=localhost --protocol=socket \
-        ${socket:+"--socket=$socket"} --batch --skip-column-names --execute="$1" 2>/dev/null
 }
 
 needs_second_start() {
@@ -306,6 +304,7 @@ before_start() {
     note_places
     objection=$(objection_to_data)
     [ -z "$objection" ] || fail "$objection"
+    provide_login
     remove_stale_lock
 }
 

@@ -256,3 +256,23 @@ fn nginx_is_asked_once_about_an_edit_and_falls_back_to_it() {
     let mistake = format!(r#"echo typo >>"$NGINX_CONF"; check; {start}; cat "$NGINX_CONF""#);
     assert_eq!(pair.run("a", &mistake), "reloaded");
 }
+
+#[test]
+fn mariadb_gets_its_durability_back_although_root_has_a_password() {
+    havre_harness::need::programs(&["mariadbd"]);
+    let client = r#"case $* in
+        *"$ADMITTED"*"set global"*) echo restored >"$TOP/data/state" ;;
+        *"$ADMITTED"*) echo sync_binlog ;;
+        *) echo "ERROR 1045 (28000): Access denied" >&2; exit 1 ;;
+        esac"#;
+    let set_up = r#"printf '[mysqld]\ndatadir = %s\n' "$TOP/data" >etc/my.cnf; "$BIN/postconfig""#;
+    let pair = ClientPair::new("mariadb", &[("mariadb", client)], set_up);
+    let check = |node, admitted: &str| {
+        let check = "services 'before_start; while_running'; cat data/state 2>&-; rm -f data/state";
+        pair.run(node, &format!("export ADMITTED={admitted}; {check}"))
+    };
+    assert_eq!(check("a", "--user=nobody"), "restored");
+    assert!(!pair.0.read("a/etc/my.cnf").contains("init_file"), "no new account is needed");
+    assert_eq!([check("a", "checker-login"), check("b", "checker-login")], ["", "restored"]);
+    assert!(pair.0.read("b/etc/my.cnf").contains("init_file"));
+}
