@@ -5,8 +5,7 @@
 //! in linear time.
 
 use std::{
-    fs,
-    io::{self, Read as _},
+    fs, io,
     time::{Duration, Instant},
 };
 
@@ -19,7 +18,7 @@ use regex::bytes::Regex;
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 
 use super::home;
-use crate::process::{script::ScriptProcesses, waker::awaitable};
+use crate::process::{memory, script::ScriptProcesses, waker::awaitable};
 
 /// The length to which the kernel truncates a command name.
 const NAME_BYTES: usize = 15;
@@ -62,7 +61,8 @@ impl ProcessPattern {
         }
     }
 
-    /// Returns whether the process is running and matches the pattern.
+    /// Returns whether the process is running and matches the pattern. A command line that does not
+    /// arrive in time matches, because the application may be the process that waits for a disk.
     fn matches(&self, pid: u32) -> bool {
         let Ok(stat) = fs::read(format!("/proc/{pid}/stat")) else { return false };
         let Some((name, state)) = name_and_state(&stat) else { return false };
@@ -70,7 +70,10 @@ impl ProcessPattern {
             return false;
         }
         let Some(regex) = &self.arg_regex else { return true };
-        command_line(pid).is_ok_and(|line| regex.is_match(&line))
+        match command_line(pid) {
+            Ok(line) => regex.is_match(&line),
+            Err(error) => error.kind() == io::ErrorKind::TimedOut,
+        }
     }
 
     /// Returns the matching processes, except this process.
@@ -111,7 +114,12 @@ pub fn signal(
         if !pattern.matches(number) {
             continue;
         }
-        let line = command_line(number).unwrap_or_default();
+        let line = match command_line(number) {
+            Err(error) if error.kind() == io::ErrorKind::TimedOut && arg_regex.is_some() => {
+                continue;
+            }
+            line => line.unwrap_or_default(),
+        };
         match signal.map_or(Ok(()), |signal| pidfd_send_signal(&descriptor, signal)) {
             // The process has already exited.
             Err(rustix::io::Errno::SRCH) => {}
@@ -124,17 +132,17 @@ pub fn signal(
 
 /// Returns the command line of a process, with spaces between its arguments.
 fn command_line(pid: u32) -> io::Result<Vec<u8>> {
-    let (mut line, end) = (vec![0; LINE_BYTES_MAX], Instant::now() + EXEC_LIMIT);
-    // The line is empty during `execve`, and two reads could each see a different program. Kernel
-    // threads and exiting processes have no line either, but they also have no program.
-    let len = loop {
-        let len = fs::File::open(format!("/proc/{pid}/cmdline"))?.read(&mut line)?;
-        if len > 0 || Instant::now() >= end || fs::read_link(format!("/proc/{pid}/exe")).is_err() {
-            break len;
+    let end = Instant::now() + EXEC_LIMIT;
+    // The line is empty during `execve`. Kernel threads and exiting processes have no line either,
+    // but they also have no program.
+    let mut line = loop {
+        let line = memory::read(pid, "cmdline", LINE_BYTES_MAX)?;
+        let has_program = || fs::read_link(format!("/proc/{pid}/exe")).is_ok();
+        if !line.is_empty() || Instant::now() >= end || !has_program() {
+            break line;
         }
         std::thread::sleep(Duration::from_millis(1));
     };
-    line.truncate(len);
     while line.last() == Some(&0) {
         line.pop();
     }
@@ -231,6 +239,21 @@ mod tests {
     fn names_may_contain_parentheses_and_states_are_found_behind_them() {
         assert_eq!(name_and_state(b"7 (a) b) S 1 2"), Some((&b"a) b"[..], b'S')));
         assert_eq!(name_and_state(b"7 (x"), None);
+    }
+
+    #[test]
+    fn a_process_with_locked_memory_is_counted_but_not_signalled() {
+        havre_harness::need::root();
+        // Other tests count the processes that are called `sleep`.
+        let mut child =
+            Command::new("tac").stdin(std::process::Stdio::piped()).spawn().expect("it runs");
+        let pattern = ProcessPattern::new("tac", None, Some("^tac$")).expect("a good expression");
+        until_counted(&pattern, 1);
+        memory::while_blocked(child.id(), "cmdline", || {
+            assert_eq!(count(&pattern), Finding::Count(1));
+            assert_eq!(signal("tac", Some("other"), KillLevel::Test).expect("it lists them"), []);
+        });
+        child.wait().expect("the end of its input ends it");
     }
 
     #[test]

@@ -21,13 +21,16 @@ use rustix::process::{Pid, Signal, kill_process};
 use tracing::info;
 
 use super::mount::mount_point;
+use crate::process::memory;
 
 /// The environment variable that identifies the processes of a module's scripts.
 pub(super) const MARKER: &str = "HAVRE_SCRIPTS";
+/// The marker is not searched for beyond this length of an environment.
+const ENVIRONMENT_BYTES_MAX: usize = 256 * 1024;
 /// How long killed processes may take to exit.
 const DEATH_LIMIT: Duration = Duration::from_secs(10);
-/// The processes are killed this often even after the time limit, because a listing can wait for
-/// any process of the machine whose memory is locked.
+/// The processes are killed this often even after the time limit, because a listing waits a while
+/// for each process of the machine whose memory is locked.
 const ROUNDS_MIN: u32 = 3;
 const POLL: Duration = Duration::from_millis(2);
 
@@ -204,7 +207,7 @@ impl ProcessStatus {
 fn of_sessions(key: &str, sessions: &BTreeSet<i32>) -> io::Result<BTreeSet<i32>> {
     let marker = format!("{MARKER}={key}");
     let marked = |pid: i32| {
-        fs::read(format!("/proc/{pid}/environ"))
+        memory::read(pid.cast_unsigned(), "environ", ENVIRONMENT_BYTES_MAX)
             .is_ok_and(|all| all.split(|b| *b == 0).any(|v| v == marker.as_bytes()))
     };
     let mut all = Vec::new();

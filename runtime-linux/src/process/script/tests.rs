@@ -220,6 +220,15 @@ fn a_background_program_is_found_without_control_groups_too() {
 }
 
 #[test]
+fn an_unrelated_process_with_locked_memory_does_not_block_a_kill() {
+    need::root();
+    let mut module = Module::new(DAEMON);
+    module.scripts.tracker.release();
+    module.scripts.tracker = Arc::new(ProcessTracker::without_group(&key(&module.scripts.place)));
+    crate::process::memory::while_blocked(1, "environ", || daemon_lives_until_killed(&module));
+}
+
+#[test]
 fn processes_are_killed_even_if_listing_them_outlasts_the_limit() {
     let module = Module::new(DAEMON);
     assert_eq!(module.run(None), ScriptEnd::Exited(0));
