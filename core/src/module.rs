@@ -35,7 +35,7 @@ use crate::{
 pub use crate::effect::ModuleSetup;
 
 use self::{
-    client_network::{ClientNetworkProbes, ProbedHosts},
+    client_network::ClientNetworkProbes,
     farm::FarmModule,
     pair::MirrorModule,
     watch::{CheckedModule, ChecksRequest, ModuleChecks, ModuleFacts},
@@ -145,7 +145,6 @@ pub struct Module {
     kind: MirrorOrFarm,
     watch: ModuleChecks,
     clients: ClientNetworkProbes,
-    third_hosts: ClientNetworkProbes,
 }
 
 impl Module {
@@ -176,21 +175,13 @@ impl Module {
         let watch = ModuleChecks::new(NumberedModule { id, setup }, &links, beginning, now);
         // The module is not started yet and requests no effects, so the output can be dropped.
         watch.introduce(now, &mut kind, &mut Out::new());
-        let [clients, third_hosts] = [ProbedHosts::Any, ProbedHosts::Third].map(|hosts| {
-            let module = NumberedModule { id, setup };
-            ClientNetworkProbes::new(hosts, module, cluster, beginning.last_number, now)
-        });
-        Self { kind, watch, clients, third_hosts }
+        let module = NumberedModule { id, setup };
+        let clients = ClientNetworkProbes::new(module, cluster, beginning.last_number, now);
+        Self { kind, watch, clients }
     }
 
     fn next_network_probe(&self) -> Option<Instant> {
         self.clients.deadline().filter(|_| self.shown().0 != State::Stop)
-    }
-
-    fn next_third_hosts_probe(&self) -> Option<Instant> {
-        let MirrorOrFarm::Mirror(pair) = &self.kind else { return None };
-        let is_due = pair.may_be_isolated() && self.shown().0 != State::Stop;
-        self.third_hosts.deadline().filter(|_| is_due)
     }
 
     /// Returns the summary of a mirror for heartbeats, or `None` for a farm.
@@ -376,13 +367,7 @@ impl Machine for Module {
     type Action = Effect;
 
     fn handle(&mut self, now: Instant, input: ModuleInput, out: &mut Out<Effect>) {
-        let Self { kind, watch, clients, third_hosts } = self;
-        if let (ModuleInput::Completed(op, outcome), MirrorOrFarm::Mirror(pair)) =
-            (&input, &mut *kind)
-            && let Some(reach) = third_hosts.completed(now, *op, outcome)
-        {
-            return pair.note_third_hosts(now, reach);
-        }
+        let Self { kind, watch, clients } = self;
         if let ModuleInput::Completed(op, outcome) = &input
             && let Some(reach) = clients.completed(now, *op, outcome)
         {
@@ -434,10 +419,11 @@ impl Machine for Module {
         watch.settle(now, kind, out);
         watch.handle_timeout(now, kind, out);
         if due(self.next_network_probe()) {
-            self.clients.send(out);
-        }
-        if due(self.next_third_hosts_probe()) {
-            self.third_hosts.send(out);
+            let comparison = match &self.kind {
+                MirrorOrFarm::Mirror(pair) => pair.client_reach(),
+                MirrorOrFarm::Farm(farm) => farm.client_reach(),
+            };
+            self.clients.send(comparison, out);
         }
     }
 
@@ -446,7 +432,6 @@ impl Machine for Module {
             MirrorOrFarm::Mirror(pair) => pair.deadline(),
             MirrorOrFarm::Farm(farm) => farm.deadline(),
         };
-        let probe = earliest(self.next_network_probe(), self.next_third_hosts_probe());
-        earliest(kind, earliest(self.watch.deadline(), probe))
+        earliest(kind, earliest(self.watch.deadline(), self.next_network_probe()))
     }
 }

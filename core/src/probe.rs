@@ -1,7 +1,7 @@
 //! The probes that checkers use to test the machine and the network, and the findings that probes
 //! return. The runtime of each operating system implements the probes.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use serde::{Deserialize, Serialize};
 
@@ -74,13 +74,14 @@ pub enum Probe {
         exec: String,
     },
     /// Tests whether any host replies on each network that has a virtual IP, and on which this node
-    /// and another member have an address.
+    /// and another member have an address. [`Finding::Up`] means that only nodes reply on the
+    /// first such network.
     ClientNetwork {
         virtual_ips: Vec<IpAddr>,
-        /// The addresses of all nodes and of the witness.
-        members: Vec<IpAddr>,
-        /// The members whose replies do not count, under any of their addresses.
-        ignored: Vec<IpAddr>,
+        nodes: Vec<IpAddr>,
+        witness: Option<IpAddr>,
+        /// Hosts that have replied to some node, and are therefore asked first.
+        third_hosts: Vec<Ipv4Addr>,
     },
 }
 
@@ -99,4 +100,6 @@ pub enum Finding {
     },
     /// The probe could not be run. The string gives the reason and the remedy.
     Unable(String),
+    /// This host, which is no node, replies on the clients' network.
+    Replier(Ipv4Addr),
 }

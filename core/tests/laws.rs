@@ -188,7 +188,6 @@ fn summary() -> impl Strategy<Value = MirrorSummary> {
                 start: if b[0] { StartOutlook::Good } else { StartOutlook::Doubtful },
                 has_room: b[1],
                 reaches_witness: b[2],
-                reaches_third_hosts: b[1],
                 witness: None,
                 clients: Default::default(),
             }),

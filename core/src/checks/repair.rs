@@ -182,7 +182,9 @@ impl Checks {
                 return;
             }
             Finding::Down(text) | Finding::Unable(text) => format!("failed: {text}"),
-            Finding::Count(_) | Finding::Module { .. } => "has no exit status".to_owned(),
+            Finding::Count(_) | Finding::Module { .. } | Finding::Replier(_) => {
+                "has no exit status".to_owned()
+            }
         };
         self.handler_failed(now, index, &how, out);
     }

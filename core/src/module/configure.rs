@@ -51,7 +51,6 @@ impl Module {
             pair.switch_layout(now, module.setup, local, arrived, out);
         }
         self.clients.configure(module, local.cluster);
-        self.third_hosts.configure(module, local.cluster);
         if self.busy().is_none() {
             self.configure(now, module, local, out);
         }
@@ -83,7 +82,6 @@ impl Module {
             }
         }
         self.clients.configure(NumberedModule { id, setup }, cluster);
-        self.third_hosts.configure(NumberedModule { id, setup }, cluster);
         let links = setup.config.link_labels();
         self.watch.configure(now, setup, &links, &mut self.kind, out);
     }

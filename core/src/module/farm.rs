@@ -45,7 +45,7 @@ use crate::{
         runner::{ModuleKind, ProcedureRunner},
     },
     mutant::{self, Mutant},
-    status::{ClientSilence, DrainState, Phase, State, StateReason, WaitReason},
+    status::{DrainState, Phase, State, StateReason, WaitReason},
     time::Instant,
     wire::message::{ApplicationHealth, ClientReach, FarmSummary},
 };
@@ -160,6 +160,10 @@ impl FarmModule {
     /// Takes effect with the next heartbeat of another member.
     pub fn note_client_reach(&mut self, reach: ClientReach) {
         self.clients.note(reach);
+    }
+
+    pub(super) const fn client_reach(&self) -> &ReachComparison {
+        &self.clients
     }
 
     fn procedure_options(&self) -> FarmProcedureOptions {
@@ -311,10 +315,8 @@ impl FarmModule {
         }
         let serving = self.roster.counted().filter(|(_, summary)| summary.ready);
         self.clients.compare(now, serving.map(|(_, summary)| summary.clients));
-        let cut_off = self
-            .clients
-            .is_cut_off(now)
-            .then(|| WaitReason::Address(ClientSilence::ThisNode.problem()));
+        let cut_off =
+            self.clients.is_cut_off(now).then(|| WaitReason::Address(self.clients.handicap()));
         let wait_reason = self.runner.held.clone().or_else(|| self.conflict()).or(cut_off);
         match (&self.mode, wait_reason) {
             (FarmMode::Waiting(WaitReason::Address(_)), _) if self.evaluate_at.is_some() => {}

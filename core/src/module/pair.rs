@@ -237,12 +237,8 @@ impl MirrorModule {
         self.mirror.note_client_reach(now, reach);
     }
 
-    pub fn may_be_isolated(&self) -> bool {
-        self.asks_witness() && self.mirror.may_be_isolated()
-    }
-
-    pub fn note_third_hosts(&mut self, now: Instant, reach: ClientReach) {
-        self.mirror.note_third_hosts(now, reach);
+    pub(super) const fn client_reach(&self) -> &super::client_network::ReachComparison {
+        self.mirror.client_reach()
     }
 
     pub fn asks_witness(&self) -> bool {

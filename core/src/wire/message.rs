@@ -1,6 +1,8 @@
 //! The messages that nodes and the witness exchange in datagrams. Datagrams may be lost, duplicated
 //! or reordered, so every message is either periodic or repeated until a reply arrives.
 
+use std::net::Ipv4Addr;
+
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -100,8 +102,33 @@ pub struct FarmSummary {
 pub enum ClientReach {
     #[default]
     Unknown,
-    Replies,
+    /// This host, which is no node, has replied.
+    Replies(Ipv4Addr),
     Silence,
+    /// Only a node has replied. The address is that of another host that used to reply.
+    OnlyNodes(Option<Ipv4Addr>),
+}
+
+impl ClientReach {
+    /// Returns whether any host has replied.
+    pub const fn is_heard(self) -> bool {
+        matches!(self, Self::Replies(_) | Self::OnlyNodes(_))
+    }
+
+    pub const fn exceeds(self, other: Self) -> bool {
+        matches!(
+            (self, other),
+            (Self::Replies(_) | Self::OnlyNodes(_), Self::Silence)
+                | (Self::Replies(_), Self::OnlyNodes(_))
+        )
+    }
+
+    pub const fn third_host(self) -> Option<Ipv4Addr> {
+        match self {
+            Self::Replies(host) | Self::OnlyNodes(Some(host)) => Some(host),
+            _ => None,
+        }
+    }
 }
 
 /// What the checkers know about a running application, from best to worst.
@@ -198,8 +225,6 @@ pub struct ServingFitness {
     pub reaches_witness: bool,
     pub clients: ClientReach,
     pub witness: Option<WitnessSighting>,
-    /// Whether a host besides the nodes replies. The sender asks only while it lacks the witness.
-    pub reaches_third_hosts: bool,
 }
 
 /// What a node expects of a start of the application on itself.

@@ -8,7 +8,12 @@ mod processes;
 mod program;
 mod service;
 
-use std::{io, net::IpAddr, path::PathBuf, time::Duration};
+use std::{
+    io,
+    net::{IpAddr, Ipv4Addr},
+    path::PathBuf,
+    time::Duration,
+};
 
 use havre_core::probe::Finding;
 use havre_runtime::{
@@ -92,8 +97,13 @@ impl SystemProbes for LinuxProbes {
         service::watch(name, report).await;
     }
 
-    fn client_network(virtual_ips: &[IpAddr], members: &[IpAddr], ignored: &[IpAddr]) -> Finding {
-        client_network::probe(virtual_ips, members, ignored)
+    fn client_network(
+        virtual_ips: &[IpAddr],
+        nodes: &[IpAddr],
+        witness: Option<IpAddr>,
+        third_hosts: &[Ipv4Addr],
+    ) -> Finding {
+        client_network::probe(virtual_ips, nodes, witness, third_hosts)
             .unwrap_or_else(|error| Finding::Unable(error.to_string()))
     }
 

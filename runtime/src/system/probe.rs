@@ -95,8 +95,9 @@ pub trait SystemProbes: Default + 'static {
     /// Runs [`Probe::ClientNetwork`](havre_core::probe::Probe::ClientNetwork).
     fn client_network(
         _virtual_ips: &[IpAddr],
-        _members: &[IpAddr],
-        _ignored: &[IpAddr],
+        _nodes: &[IpAddr],
+        _witness: Option<IpAddr>,
+        _third_hosts: &[std::net::Ipv4Addr],
     ) -> Finding {
         Finding::Unable("this system cannot probe the clients' network".to_owned())
     }

@@ -6,7 +6,10 @@
 //! can also restart it. The application's start scripts repair only the subjects that belong to the
 //! application.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
 
 use havre_core::{
     checks::{checker::CheckerSettings, settings::ChecksSettings},
@@ -26,10 +29,9 @@ use crate::{
     fact::Fact,
     net::{HostId, LinkProtocol},
     plan::{CheckCommand, CheckStep, ClusterSetup},
+    turmoil::ip_of,
 };
 
-const NETWORK_CHECKERS: [CheckerId; 2] =
-    [client_network::CHECKER, client_network::THIRD_HOSTS_CHECKER];
 /// The minimum and maximum duration of a probe, in microseconds.
 const PROBE_US: (u64, u64) = (150, 3_000);
 /// How long a machine stays powered off when its daemon reboots it.
@@ -52,6 +54,7 @@ pub(super) struct CheckedSubjects {
     watched: BTreeSet<CheckerId>,
     /// The probes that have not completed yet.
     pending_probes: BTreeMap<OpId, CheckerId>,
+    overlooks_client: bool,
     /// The number of probes that reported a failure.
     pub(super) hits: u64,
 }
@@ -95,25 +98,46 @@ impl DirectEngine<'_> {
         !outside.any(|it| self.is_cut_off(host, it) || failing.contains(it.resource.as_str()))
     }
 
+    /// A node knows the client only if it runs the application, or if the probe names the client.
+    fn ask_client_network(&mut self, host: HostId) -> Finding {
+        let replies = |other: HostId| {
+            other != host
+                && ([HostId::R, HostId::C].contains(&other)
+                    || self.machines[other.index()].is_live())
+                && self.net.is_open(0, host, other)
+                && self.net.is_open(0, other, host)
+        };
+        let knows_client = !self.machines[host.index()].os.subjects.overlooks_client
+            || self.application_works(host);
+        let mut third_hosts = vec![HostId::C, HostId::R, HostId::W];
+        third_hosts.retain(|it| knows_client || *it != HostId::C);
+        let replier = third_hosts.iter().copied().find(|it| replies(*it)).map(ip_of);
+        let is_heard = self.plan.setup.nodes().into_iter().any(replies);
+        for other in third_hosts {
+            if !self.net.is_open(0, host, other) {
+                // Count the lost request as a hit of the fault.
+                self.net.send(self.now, 0, host, other);
+            }
+        }
+        match replier {
+            Some(IpAddr::V4(replier)) => Finding::Replier(replier),
+            _ if is_heard => Finding::Up,
+            _ => Finding::Down("simulated".into()),
+        }
+    }
+
+    /// Notes which hosts the probe `what` asks.
+    pub(super) fn note_asked_hosts(&mut self, host: HostId, what: &Probe) {
+        if let Probe::ClientNetwork { third_hosts, .. } = what {
+            self.machines[host.index()].os.subjects.overlooks_client =
+                third_hosts.iter().all(|it| *it != ip_of(HostId::C));
+        }
+    }
+
     /// Returns what the checker `id` finds now.
     fn finding(&mut self, host: HostId, id: CheckerId) -> Finding {
-        if NETWORK_CHECKERS.contains(&id) {
-            let counts = |other| id == client_network::CHECKER || other == HostId::W;
-            let is_up = |other: HostId| {
-                [HostId::R, HostId::C].contains(&other)
-                    || counts(other) && self.machines[other.index()].is_live()
-            };
-            let replies = self.plan.setup.everybody().into_iter().any(|other| {
-                other != host
-                    && is_up(other)
-                    && self.net.is_open(0, host, other)
-                    && self.net.is_open(0, other, host)
-            });
-            if !replies && id == client_network::THIRD_HOSTS_CHECKER {
-                // Count the lost request as a hit of the fault.
-                self.net.send(self.now, 0, host, HostId::R);
-            }
-            return if replies { Finding::Up } else { Finding::Down("simulated".into()) };
+        if id == client_network::CHECKER {
+            return self.ask_client_network(host);
         }
         let Some(checker) = self.checker(id) else { return Finding::Unable("unknown".into()) };
         let (name, probe) = (checker.resource.to_string(), checker.probe.clone());
@@ -149,7 +173,7 @@ impl DirectEngine<'_> {
     /// Starts a probe for a checker. `limit_us` is the probe's timeout.
     pub(super) fn probe(&mut self, host: HostId, op: OpId, id: CheckerId, limit_us: Option<u64>) {
         // Other plans stand for systems without this probe, as the scenarios of release 0.3.0 do.
-        if NETWORK_CHECKERS.contains(&id)
+        if id == client_network::CHECKER
             && (self.plan.setup.unattended || self.plan.setup.site.is_some())
         {
             self.machines[host.index()].os.subjects.pending_probes.insert(op, id);

@@ -134,7 +134,8 @@ impl DirectEngine<'_> {
                 self.roster.is_accepted = answer == Answer::Accepted;
             }
             Effect::Answer { request: _, answer } => self.command_answered(host, &answer),
-            Effect::Probe { op, module: _, checker, what: _, limit } => {
+            Effect::Probe { op, module: _, checker, what, limit } => {
+                self.note_asked_hosts(host, &what);
                 self.probe(host, op, checker, limit.map(micros));
             }
             Effect::Watch { module: _, checker, what: _ } => self.watch(host, checker),

@@ -18,7 +18,7 @@ use crate::{
     module::runner::ModuleKind,
     status::{Phase, State},
     time::Instant,
-    wire::message::{ClientReach, MirrorSummary, StartOutlook},
+    wire::message::{MirrorSummary, StartOutlook},
 };
 
 /// It outlasts a stop of both nodes, but ends before the peer retries with the shipped settings.
@@ -126,10 +126,9 @@ impl Mirror {
 
     fn is_better_off(&self, peer: &MirrorSummary) -> bool {
         let own = self.fitness();
-        let lacks_clients = |it| (own.clients, it) == (ClientReach::Replies, ClientReach::Silence);
         own.has_room
             && !self.clients.seems_cut_off()
-            && peer.fitness.is_some_and(|it| !it.has_room || lacks_clients(it.clients))
+            && peer.fitness.is_some_and(|it| !it.has_room || own.clients.exceeds(it.clients))
     }
 
     pub const fn set_need_of_dependents(&mut self, need: DependentNeed) {

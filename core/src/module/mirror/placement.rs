@@ -16,13 +16,14 @@ use crate::{
     ids::NodeId,
     machine::Out,
     module::{
+        client_network::ReachComparison,
         procedure::StopGoal,
         runner::ModuleKind,
         script,
         sequence::{ProcedureStep, RunningProcedure},
     },
     mutant::{self, Mutant},
-    status::{ClientSilence, Phase, State},
+    status::{Phase, State},
     time::Instant,
     wire::message::{
         ApplicationHealth, ClientReach, ServingFitness, StartOutlook, WitnessSighting,
@@ -114,30 +115,20 @@ impl Mirror {
         self.compare_client_reach(now);
     }
 
-    /// Returns whether the peer may be the only host that this node reaches.
-    pub fn may_be_isolated(&self) -> bool {
-        self.reach.all_links
-            && !self.reach.witness
-            && self.summary().is_some_and(|peer| peer.fitness.is_some())
+    pub(in crate::module) const fn client_reach(&self) -> &ReachComparison {
+        &self.clients
     }
 
-    /// Returns whether it is so, while the peer reaches the witness or another host.
+    /// Returns whether this node reaches only its peer, while the peer reaches the witness.
     fn is_isolated(&self) -> bool {
-        let peer = self.summary().and_then(|it| it.fitness);
-        self.clients.third_hosts == ClientReach::Silence
-            && peer.is_some_and(|it| it.reaches_witness || it.reaches_third_hosts)
+        matches!(self.clients.own, ClientReach::OnlyNodes(_))
+            && self.reach.all_links
+            && !self.reach.witness
+            && self.summary().and_then(|it| it.fitness).is_some_and(|it| it.reaches_witness)
             && !mutant::active(Mutant::ClientNetworkIgnored)
     }
 
-    pub fn note_third_hosts(&mut self, now: Instant, reach: ClientReach) {
-        self.clients.third_hosts = reach;
-        self.compare_client_reach(now);
-    }
-
     pub(super) fn compare_client_reach(&mut self, now: Instant) {
-        if !self.may_be_isolated() {
-            self.clients.third_hosts = ClientReach::Unknown;
-        }
         let peer = self.summary().filter(|it| it.started).and_then(|it| it.fitness);
         self.clients.compare(now, peer.into_iter().map(|it| it.clients));
     }
@@ -146,6 +137,7 @@ impl Mirror {
     /// It must not make the peer outdated then, because replication may use the same interface.
     pub(super) fn is_about_to_yield(&self) -> bool {
         self.clients.seems_cut_off()
+            && self.clients.own == ClientReach::Silence
             && matches!(self.mode, MirrorMode::Primary { .. })
             && self.settings.failover
             && self.has_successor()
@@ -188,7 +180,6 @@ impl Mirror {
             reaches_witness: self.reach.witness,
             witness: self.reach.sighting,
             clients: self.clients.own,
-            reaches_third_hosts: self.clients.third_hosts == ClientReach::Replies,
         }
     }
 
@@ -212,12 +203,12 @@ impl Mirror {
             return None;
         }
         if self.clients.seems_cut_off() {
-            return Some(ClientSilence::ThisNode.problem());
+            return Some(self.clients.handicap());
         }
         if self.is_isolated() {
             return Some("this node reaches neither the witness nor any host but its peer".into());
         }
-        if (self.clients.own, peer.clients) == (ClientReach::Replies, ClientReach::Silence) {
+        if self.clients.own.exceeds(peer.clients) {
             return None;
         }
         // A silent network does not show which end has failed. The witness does.
@@ -225,7 +216,7 @@ impl Mirror {
         let is_peer_cut_off = !self.reach.all_links
             && self.reach.witness
             && !peer.reaches_witness
-            && peer.clients != ClientReach::Replies;
+            && !peer.clients.is_heard();
         // For modules that belong together, two nodes with one full disk each are equally bad.
         let is_peer_as_bad =
             is_peer_cut_off || self.need_of_dependents == DependentNeed::RoomOnlyHere;
@@ -324,7 +315,11 @@ impl Mirror {
             self.placement.grave_delay = FIRST_GRAVE_DELAY;
         }
         let is_doubtful = sure.is_none();
-        let delay = if is_doubtful { self.placement.grave_delay } else { HANDICAP_DELAY };
+        let delay = match is_doubtful {
+            true => self.placement.grave_delay,
+            false if self.clients.is_unsteady() => Duration::ZERO,
+            false => HANDICAP_DELAY,
+        };
         let Some(handicap) = sure.or_else(|| self.grave_handicap().filter(|_| may_move)) else {
             self.placement.handicapped_since = None;
             return;

@@ -54,7 +54,6 @@ fn heartbeat() -> Message {
             start: crate::wire::message::StartOutlook::Good,
             has_room: false,
             reaches_witness: true,
-            reaches_third_hosts: false,
             witness: Some(crate::wire::message::WitnessSighting { run: 0x0102_0304, replies: 2 }),
             clients: crate::wire::message::ClientReach::Silence,
         }),
@@ -185,7 +184,7 @@ fn the_bytes_of_membership_changes_never_change() {
 fn versions_2_and_3_only_append_fields_to_the_summaries_of_heartbeats() {
     assert_eq!(VERSION_NEWEST, 3);
     for (version, tail, farm_tail) in
-        [(2, "010706", ""), (3, "010706010100010201fc0403020102000109", "0000")]
+        [(2, "010706", ""), (3, "010706010100010201fc04030201020109", "0000")]
     {
         let found =
             Vec::from_iter(samples().iter().map(|it| hex(&encode(version, it).expect("small"))));

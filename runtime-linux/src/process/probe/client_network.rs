@@ -25,33 +25,64 @@ const REPLY_LIMIT: Duration = Duration::from_millis(150);
 const HOSTS_MAX: usize = 6;
 const SHARED_PERIOD: Duration = Duration::from_secs(1);
 
+/// While other nodes reply, a node searches for a third host only at this many positions out of
+/// every [`SEARCH_CYCLE`]. That is once in 10 minutes, so that the network stays quiet.
+const SEARCH_LENGTH: usize = 264;
+const SEARCH_CYCLE: usize = 1_800;
+
+/// Who has replied to one probe.
+#[derive(Clone, Copy, Default)]
+struct Repliers {
+    has_node: bool,
+    has_witness: bool,
+    third_host: Option<Ipv4Addr>,
+}
+
+impl Repliers {
+    const fn has_member(self) -> bool {
+        self.has_node || self.has_witness
+    }
+
+    const fn is_empty(self) -> bool {
+        !self.has_node && self.third_host.is_none()
+    }
+}
+
 /// What is known of one network.
 #[derive(Default)]
 struct ProbedNetwork {
-    last: Option<(Instant, bool)>,
-    /// The position in the list of hosts at which the next probe begins.
-    first: usize,
+    last: Option<(Instant, Repliers)>,
+    /// How many positions in the list of hosts the probes have advanced.
+    position: usize,
     /// The Ethernet addresses of the hosts that are not members. A reply from another address does
     /// not count, because a port in the wrong VLAN may lead to another machine with the same IP.
     known: BTreeMap<IpAddr, [u8; 6]>,
-    /// The Ethernet addresses of the ignored members, which also reply for their virtual IPs.
-    ignored: Vec<[u8; 6]>,
+    /// The Ethernet addresses of the other nodes, which also reply for their virtual IPs.
+    nodes: BTreeMap<IpAddr, [u8; 6]>,
+    witness: Option<IpAddr>,
 }
 
-/// This node's address on a network, and the hosts that a probe ignores there.
-type ProbeKey = (Ipv4Addr, Vec<IpAddr>);
-
-static NETWORKS: Mutex<BTreeMap<ProbeKey, ProbedNetwork>> = Mutex::new(BTreeMap::new());
+/// The key is this node's address on the network.
+static NETWORKS: Mutex<BTreeMap<Ipv4Addr, ProbedNetwork>> = Mutex::new(BTreeMap::new());
 
 pub(super) fn probe(
     virtual_ips: &[IpAddr],
-    members: &[IpAddr],
-    ignored: &[IpAddr],
+    nodes: &[IpAddr],
+    witness: Option<IpAddr>,
+    third_hosts: &[Ipv4Addr],
 ) -> io::Result<Finding> {
     let mut netlink = Netlink::open(NetlinkFamily::Route)?;
     let machine = MachineNetwork::read(&mut netlink)?;
-    let mut finding = Finding::Unable("no other member is on the clients' network".to_owned());
-    for own in machine.addresses.iter().filter(|it| members.contains(&it.addr)) {
+    let members = Vec::from_iter(nodes.iter().copied().chain(witness));
+    let mut finding = None;
+    // All nodes must take the same network for the first.
+    let own_addresses = virtual_ips.iter().flat_map(|virtual_ip| {
+        machine
+            .addresses
+            .iter()
+            .filter(move |it| nodes.contains(&it.addr) && it.network_contains(*virtual_ip))
+    });
+    for own in own_addresses {
         let nic = machine.interfaces.iter().find(|it| it.index == own.index && it.resolves);
         let (IpAddr::V4(own_ip), Some(nic)) = (own.addr, nic) else { continue };
         let is_other = |host: &IpAddr| {
@@ -59,51 +90,52 @@ pub(super) fn probe(
         };
         let mut hosts = Vec::from_iter(members.iter().copied().filter(is_other));
         // Without a member, silence could mean that the clients are switched off.
-        if hosts.is_empty() || !virtual_ips.iter().any(|it| own.network_contains(*it)) {
-            continue;
-        }
+        let Some(&member) = hosts.first() else { continue };
         let mut networks = NETWORKS.lock().unwrap_or_else(PoisonError::into_inner);
-        let network = networks.entry((own_ip, ignored.to_vec())).or_default();
-        if network.last.is_none_or(|(at, _)| at.elapsed() >= SHARED_PERIOD) {
-            let listed = interface::neighbours(&mut netlink)?;
-            let of_ignored = listed.iter().filter(|it| ignored.contains(&it.addr));
-            network.ignored = of_ignored.map(|it| it.mac).collect();
-            hosts.retain(|it| !ignored.contains(it));
-            let listed = listed.iter().filter(|it| {
-                is_other(&it.addr)
-                    && !members.contains(&it.addr)
-                    && !network.ignored.contains(&it.mac)
-            });
-            let listed = BTreeMap::from_iter(listed.map(|it| (it.addr, it.mac)));
-            network.learn(&listed);
-            let mut others = BTreeSet::from_iter(interface::gateways(&mut netlink)?);
-            others.retain(is_other);
-            others.extend(network.known.keys());
-            // A node that has had no clients yet may know no host, and must search for one.
-            if others.is_empty() {
-                others
-                    .extend(nearby(own_ip).filter(|it| is_other(it) && !virtual_ips.contains(it)));
-            }
-            hosts.extend(others.into_iter().filter(|it| !members.contains(it)));
-            if hosts.is_empty() {
-                continue;
-            }
-            let replier = if nic.running { network.ask(nic, own_ip, &hosts)? } else { None };
-            if replier.is_some_and(|it| members.contains(&it)) {
-                if network.last.is_some_and(|(_, replied)| !replied) {
-                    refresh_neighbours(nic, own_ip, listed.keys())?;
+        let network = networks.entry(own_ip).or_default();
+        let repliers = match network.last {
+            Some((at, repliers)) if at.elapsed() < SHARED_PERIOD => repliers,
+            last => {
+                let listed = interface::neighbours(&mut netlink)?;
+                let listed = listed.iter().filter(|it| is_other(&it.addr));
+                let mut listed = BTreeMap::from_iter(listed.map(|it| (it.addr, it.mac)));
+                network.learn(nodes, witness, &mut listed);
+                let mut others = BTreeSet::from_iter(interface::gateways(&mut netlink)?);
+                others.retain(is_other);
+                others.extend(network.known.keys());
+                // A node that has had no clients yet may know no host, and must search for one.
+                let was_silent = last.is_some_and(|(_, it)| it.is_empty());
+                if others.is_empty()
+                    && (was_silent || network.position % SEARCH_CYCLE < SEARCH_LENGTH)
+                {
+                    others.extend(nearby(own_ip).filter(is_other));
                 }
-                (network.known, network.first) = (listed, 0);
+                others.retain(|it| !members.contains(it) && !virtual_ips.contains(it));
+                hosts.extend(others);
+                let named = third_hosts.iter().copied().map(IpAddr::V4).chain(witness);
+                let first = BTreeSet::from_iter(named.filter(is_other).chain([member]));
+                let repliers = match nic.running {
+                    true => network.ask(nic, own_ip, &first, &hosts)?,
+                    false => Repliers::default(),
+                };
+                if repliers.has_member() {
+                    if was_silent {
+                        refresh_neighbours(nic, own_ip, listed.keys())?;
+                    }
+                    network.known = listed;
+                }
+                network.last = Some((Instant::now(), repliers));
+                repliers
             }
-            let replies = replier.is_some();
-            network.last = Some((Instant::now(), replies));
-        }
-        if network.last.is_some_and(|(_, replies)| !replies) {
+        };
+        if repliers.is_empty() {
             return Ok(Finding::Down(format!("no host replies on {}", nic.name)));
         }
-        finding = Finding::Up;
+        finding.get_or_insert(repliers.third_host.map_or(Finding::Up, Finding::Replier));
     }
-    Ok(finding)
+    Ok(finding.unwrap_or_else(|| {
+        Finding::Unable("no other member is on the clients' network".to_owned())
+    }))
 }
 
 /// Returns the addresses that differ from `own_ip` only in the last byte.
@@ -138,40 +170,64 @@ fn request<'a>(
 }
 
 impl ProbedNetwork {
-    fn learn(&mut self, listed: &BTreeMap<IpAddr, [u8; 6]>) {
+    /// Notes the kernel's neighbours, and removes the members from them.
+    fn learn(
+        &mut self,
+        nodes: &[IpAddr],
+        witness: Option<IpAddr>,
+        listed: &mut BTreeMap<IpAddr, [u8; 6]>,
+    ) {
+        self.witness = witness;
+        let of_node = |it: &IpAddr| *listed.get(it).or(self.nodes.get(it)).unwrap_or(&[0; 6]);
+        self.nodes = nodes.iter().map(|it| (*it, of_node(it))).collect();
+        listed.retain(|host, mac| Some(*host) != witness && !self.is_node(*host, *mac));
         self.known.retain(|host, _| listed.contains_key(host));
         for (host, mac) in listed {
             self.known.entry(*host).or_insert(*mac);
         }
     }
 
-    /// Asks the first host, and then a few others, and returns one that replies. After silence, the
-    /// next probe asks the following hosts.
+    fn is_node(&self, host: IpAddr, mac: [u8; 6]) -> bool {
+        self.nodes.iter().any(|(node, known)| *node == host || *known == mac)
+    }
+
+    /// Asks the hosts `first`, and then a few of `all` unless a third host has replied. Without
+    /// such a reply, the next probe asks the following hosts.
     fn ask(
         &mut self,
         nic: &Interface,
         own_ip: Ipv4Addr,
-        hosts: &[IpAddr],
-    ) -> io::Result<Option<IpAddr>> {
+        first: &BTreeSet<IpAddr>,
+        all: &[IpAddr],
+    ) -> io::Result<Repliers> {
         let mac = nic.mac.ok_or(io::ErrorKind::Unsupported)?;
         let socket = PacketSocket::open(nic.index, ETHERTYPE_ARP)?;
-        for (first, count) in [(0, 1), (self.first % hosts.len(), HOSTS_MAX.min(hosts.len()))] {
-            request(&socket, (mac, own_ip), hosts.iter().cycle().skip(first).take(count));
+        let next = all.iter().cycle().skip(self.position % all.len());
+        // A member is asked twice, so that one lost frame is no silence.
+        let next = BTreeSet::from_iter(next.take(HOSTS_MAX).chain(all.first()).copied());
+        let mut repliers = Repliers::default();
+        for hosts in [first, &next] {
+            request(&socket, (mac, own_ip), hosts.iter());
             let (end, mut buffer) = (Instant::now() + REPLY_LIMIT, [0; 64]);
             // The second limit ends a flood, in which a frame is always waiting.
-            while let Some(frame) = socket.receive(&mut buffer, end)?
+            while !(repliers.has_member() && repliers.third_host.is_some())
+                && let Some(frame) = socket.receive(&mut buffer, end)?
                 && Instant::now() < end + SHARED_PERIOD
             {
-                if let Some((host, sender)) = arp::replier_to(frame, mac)
-                    && !self.ignored.contains(&sender)
-                    && self.known.get(&host.into()).is_none_or(|known| *known == sender)
-                {
-                    return Ok(Some(host.into()));
+                let Some((host, sender)) = arp::replier_to(frame, mac) else { continue };
+                if self.is_node(host.into(), sender) {
+                    repliers.has_node = true;
+                } else if self.known.get(&host.into()).is_none_or(|known| *known == sender) {
+                    repliers.has_witness |= self.witness == Some(host.into());
+                    repliers.third_host.get_or_insert(host);
                 }
             }
+            if repliers.third_host.is_some() {
+                return Ok(repliers);
+            }
         }
-        self.first = self.first.wrapping_add(HOSTS_MAX);
-        Ok(None)
+        self.position = self.position.wrapping_add(HOSTS_MAX);
+        Ok(repliers)
     }
 }
 
@@ -203,17 +259,30 @@ mod tests {
         }
     }
 
-    /// Returns whether a node whose only fellow member is silent finds the one host that replies.
-    /// With `is_peer`, that host is another address of the member, which is ignored.
-    fn finds_host(network: u8, host: u8, is_gateway: bool, is_peer: bool) -> bool {
+    /// Where the one host that replies can be learnt.
+    #[derive(Clone, Copy, PartialEq, Eq)]
+    enum Clue {
+        None,
+        Gateway,
+        Heartbeat,
+        /// It is the gateway, but also another address of the peer.
+        GatewayOnPeer,
+    }
+
+    /// Returns what a node whose only fellow member is silent finds within five probes.
+    fn finding(network: u8, host: u8, clue: Clue) -> Finding {
         namespace::unshare(UnshareFlags::NEWNET).expect("root may create a network");
         let [own, peer, vip, host] = [1, 2, 100, host].map(|it| Ipv4Addr::new(10, 0, network, it));
-        let route =
-            if is_gateway { format!("ip route add default via {host}") } else { ":".into() };
+        let route = if matches!(clue, Clue::Gateway | Clue::GatewayOnPeer) {
+            format!("ip route add default via {host}")
+        } else {
+            ":".into()
+        };
+        let peer_mac = if clue == Clue::GatewayOnPeer { FAR_MAC[5] } else { 2 };
         let script = format!(
             "ip link add own type veth peer name far && ip addr add {own}/24 dev own && \
              ip link set own up && ip link set far up && {route} && \
-             ip neighbour add {peer} lladdr 02:00:00:00:00:09 dev own"
+             ip neighbour add {peer} lladdr 02:00:00:00:00:0{peer_mac} dev own"
         );
         assert!(Command::new("sh").args(["-c", &script]).status().expect("sh runs").success());
         let mut netlink = Netlink::open(NetlinkFamily::Route).expect("netlink opens");
@@ -227,32 +296,35 @@ mod tests {
                     play_host(&socket, host);
                 }
             });
-            let is_found = (0..5).any(|_| {
-                let members = [own.into(), peer.into()];
-                let ignored = if is_peer { &members[..] } else { &[] };
-                let key = (own, ignored.to_vec());
-                NETWORKS.lock().expect("no probe panics").entry(key).or_default().last = None;
-                probe(&[vip.into()], &members, ignored).is_ok_and(|it| it == Finding::Up)
+            let named = Vec::from_iter((clue == Clue::Heartbeat).then_some(host));
+            let findings = (0..5).map(|_| {
+                NETWORKS.lock().expect("no probe panics").entry(own).or_default().last = None;
+                probe(&[vip.into()], &[own.into(), peer.into()], None, &named)
             });
+            let found = findings.flatten().find(|it| !matches!(it, Finding::Down(_)));
             is_over.store(true, Ordering::Relaxed);
-            is_found
+            found.unwrap_or(Finding::Down(String::new()))
         })
     }
 
     #[test]
-    fn a_node_without_neighbours_asks_its_gateway_or_searches_its_network() {
+    fn a_node_finds_a_third_host_by_its_gateway_a_heartbeat_or_a_search() {
         need::root();
         need::programs(&["ip"]);
-        assert!(namespace::on_own_thread(|| finds_host(1, 250, true, false)));
-        assert!(namespace::on_own_thread(|| finds_host(2, 15, false, false)));
-        let finds_virtual_ip = namespace::on_own_thread(|| finds_host(3, 100, false, false));
-        assert!(!finds_virtual_ip);
+        for (network, host, clue) in
+            [(1, 250, Clue::Gateway), (2, 250, Clue::Heartbeat), (3, 15, Clue::None)]
+        {
+            let found = namespace::on_own_thread(move || finding(network, host, clue));
+            assert_eq!(found, Finding::Replier(Ipv4Addr::new(10, 0, network, host)));
+        }
+        let of_virtual_ip = namespace::on_own_thread(|| finding(4, 100, Clue::None));
+        assert_eq!(of_virtual_ip, Finding::Down(String::new()));
     }
 
     #[test]
-    fn an_ignored_member_does_not_count_under_another_address() {
+    fn a_node_is_no_third_host_under_another_address() {
         need::root();
         need::programs(&["ip"]);
-        assert!(!namespace::on_own_thread(|| finds_host(4, 250, true, true)));
+        assert_eq!(namespace::on_own_thread(|| finding(5, 250, Clue::GatewayOnPeer)), Finding::Up);
     }
 }

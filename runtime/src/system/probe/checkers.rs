@@ -123,8 +123,9 @@ impl<P: SystemProbes> Probes<P> {
             }
             Probe::Service { name } => on_a_thread(move || P::service(&name)).await,
             Probe::Interface { local_addr } => on_a_thread(move || P::link_of(local_addr)).await,
-            Probe::ClientNetwork { virtual_ips, members, ignored } => {
-                on_a_thread(move || P::client_network(&virtual_ips, &members, &ignored)).await
+            Probe::ClientNetwork { virtual_ips, nodes, witness, third_hosts } => {
+                on_a_thread(move || P::client_network(&virtual_ips, &nodes, witness, &third_hosts))
+                    .await
             }
             Probe::Address { addr, exclusive } => match first_address(&addr).await {
                 Ok(addr) if exclusive => on_a_thread(move || P::held(addr)).await,

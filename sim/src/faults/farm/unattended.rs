@@ -16,6 +16,7 @@ use crate::{
         unattended::{FIRST_PAUSE, PROCESS, ROUTER, allow_for_pause, checks},
         whole,
     },
+    net::HostId,
     plan::{
         CheckStep, ClusterSetup, FarmSetup, PlanAction, PlanStep, RunPlan, ScriptFault, ScriptKind,
         Selector, When,
@@ -23,6 +24,9 @@ use crate::{
     scenario::farm_steps,
     time::{SimTime, micros},
 };
+
+/// A plan whose seed is a multiple of this ends with [`FarmTrouble::Isolation`].
+const ISOLATION_RARITY: u64 = 5;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum FarmTrouble {
@@ -34,6 +38,8 @@ enum FarmTrouble {
     Unprobed,
     RouterAway,
     ClientsAway,
+    /// A node reaches the other nodes, and nobody else.
+    Isolation,
     Blackout,
     /// An administrator drains a node, and forgets it.
     Drain,
@@ -60,7 +66,10 @@ pub(in crate::faults) fn plan(seed: u64) -> RunPlan {
         }
         at = until + draw.between(0, 10_000_000);
     }
-    let over = last_at(&steps).max(at);
+    let mut over = last_at(&steps).max(at);
+    if seed.is_multiple_of(ISOLATION_RARITY) {
+        over = add(FarmTrouble::Isolation, over, &setup, &mut draw, &mut steps);
+    }
     super::finish(over, &setup, &mut steps);
     allow_for_pause(Duration::from_micros(over - FIRST_FAULT_US), &mut steps);
     whole(format!("unattended {seed}"), setup, steps)
@@ -116,6 +125,12 @@ fn add(
             PlanAction::Cut { from: who, to: Selector::All, both: true, net: Some(0) },
             PlanAction::HealAll,
         ),
+        FarmTrouble::Isolation => {
+            for to in [HostId::W, HostId::R, HostId::C].map(Selector::Host) {
+                after(Duration::ZERO, PlanAction::Cut { from: one, to, both: true, net: None });
+            }
+            after(draw.millis(10_000, 90_000), PlanAction::HealAll);
+        }
         FarmTrouble::StartsFail => {
             let kind = draw.pick(&[ScriptKind::Start, ScriptKind::Start, ScriptKind::Prestart]);
             let (fault, times) = (ScriptFault::Fail, draw.between(1, 4) as u32);
