@@ -32,7 +32,7 @@ macro_rules! template {
     ($module:literal as $role:literal, parts [$($part:literal),*] $(, $own:literal)*) => {
         template!($module as $role in ".ps1": "check_answer.ps1", "common.ps1", "confcheck.ps1",
             "fallback.ps1", "places.ps1", "postconfig.ps1", "prestart.ps1", "services.ps1",
-            "settings.ps1", $($own,)* $(concat!("part_", $part, ".ps1")),*)
+            "settings.ps1", "strays.ps1", $($own,)* $(concat!("part_", $part, ".ps1")),*)
     };
     ($module:literal as $role:literal in $ending:literal: $($shared:expr),*) => {
         &[
@@ -103,7 +103,8 @@ pub(super) const ON_WINDOWS: &[KnownApplication] = &[
     KnownApplication {
         key: "mariadb",
         title: |_| "MariaDB, MySQL".to_owned(),
-        template: template!("mariadb" as "prim", parts ["mariadb"], "mariadb_files.ps1"),
+        template: template!("mariadb" as "prim", parts ["mariadb"], "mariadb_account.ps1",
+            "mariadb_files.ps1", "mariadb_tables.ps1"),
         find: || mariadb(&folder("ProgramFiles")?).or_else(|| mysql(&folder("ProgramData")?)),
         ..SQL_SERVER
     },
