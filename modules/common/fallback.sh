@@ -59,15 +59,31 @@ for_settings_files() {
             "The edited file is $failed"'
 }
 
+# Succeeds if the user $1 could change the file $2 anyway. Any user can name a file of root's, which
+# a fallback must not put aside.
+may_name() {
+    [ "$1" = root ] || namei -l -- "$(realpath -m -- "$2")" 2>/dev/null |
+        awk -v user="$1" '/^[-d]/ && $2 == user { found = 1 } END { exit !found }'
+}
+
+# Prints the real path of $1, if the owner of each link on the way may name it.
+target_of() {
+    for linker in $(namei -l -- "$1" 2>/dev/null | awk '/^l/ { print $2 }'); do
+        may_name "$linker" "$1" || return
+    done
+    realpath -qm -- "$1"
+}
+
 # Prints the real path of each file in the list $1. For a link, also prints the link's own.
 with_targets() {
     say "$1" | while IFS= read -r listed; do
         if [ -L "$listed" ]; then
-            say "$(realpath -m -- "$(dirname -- "$listed")")/${listed##*/}"
+            parent=$(target_of "$(dirname -- "$listed")") || continue
+            say "$parent/${listed##*/}"
             # A folder is no settings file, but may hold some.
             ! [ -d "$listed" ] || continue
         fi
-        realpath -qm -- "$listed"
+        target_of "$listed" || continue
     done
 }
 
@@ -156,8 +172,13 @@ with_missing_files() {
     for_settings_files 'for kept in "${file%/*}"/.*.havre-good "${file%/*}"/.*.havre-edit; do
             name=${kept##*/.} && file=${kept%/*}/${name%.havre-*}
             ! is_filled "$kept" || exists "$file" || printf "%s\n" "$file"
-            ! [ -L "$kept" ] || [ -d "$kept" ] || realpath -qm -- "$kept"
-        done' "$1" | sort -u
+            ! [ -L "$kept" ] || [ -d "$kept" ] || printf "%s\n" "$kept"
+        done' "$1" | while IFS= read -r missing; do
+        case $missing in
+            *.havre-good | *.havre-edit) target_of "$missing" ;;
+            *) say "$missing" ;;
+        esac
+    done | sort -u
 }
 
 # Starts with the good versions of the files $2. If that works, each edit gets another chance,

@@ -164,13 +164,23 @@ repair_settings() {
     [ "$is_repaired" = yes ]
 }
 
-# Prints the file $1 and the files that it includes, up to $2 levels deep.
+# Prints the file $1 and the files that it includes, up to $2 levels deep. Havre may change
+# these files, so one of root's counts only if root has named it, or if it has the product's name.
 with_includes() {
     case $1 in *[*?[]*) [ -e "$1" ] || return 0 ;; esac
     say "$1"
     [ -f "$1" ] && [ "$2" -gt 1 ] || return 0
+    namer=$(stat -L -c %U -- "$1")
     tr -d "\r\"'" <"$1" | sed -n 's/^\s*include\s\+//p' | while read -r pattern; do
-        (IFS=; for file in $pattern; do unset IFS; with_includes "$file" $(($2 - 1)); done)
+        IFS=
+        for file in $pattern; do
+            unset IFS
+            case $(realpath -m -- "$file") in
+                *redis* | *valkey*) ;;
+                *) may_name "$namer" "$file" || continue ;;
+            esac
+            (with_includes "$file" $(($2 - 1)))
+        done
     done
 }
 
@@ -227,8 +237,8 @@ change_setting() {
 
 # Replaces each line that sets $1 with the text $2, or adds that text.
 replace_lines() {
-    # shellcheck disable=SC2046 # a list of patterns
-    set_in_files "$1" "$2" "$REDIS_CONF" $(sed -n 's/^include //p' "$REDIS_CONF" | tr -d '"')
+    # shellcheck disable=SC2046 # a list of files
+    set_in_files "$1" "$2" $(with_includes "$REDIS_CONF" 2)
     look_at_server
 }
 

@@ -220,6 +220,27 @@ fn redis_goes_back_to_its_last_good_files_but_keeps_its_memory_limit() {
 }
 
 #[test]
+fn a_fallback_leaves_files_of_root_alone_that_only_the_servers_user_has_named() {
+    havre_harness::need::root();
+    havre_harness::need::programs(&["setpriv", "namei"]);
+    let node = CheckedNode::new(&[]);
+    let script = r#". "${0%/*}/services.sh"; cd "$SAFEUSERVAR"
+        server_commands() { echo "redis-server $SAFEUSERVAR/own/main"; }
+        mkdir own own/more; touch linked included granted redis-extra own/more/file
+        ln -s ../linked own/link; ln -s .. own/folder; ln -s ../granted own/roots
+        for name in included redis-extra own/more/file; do
+            echo "include $PWD/$name"
+        done >own/main
+        chown -h nobody own own/main own/link own/folder
+        echo error: $(with_targets "$(settings_files
+            printf "$PWD/own/%s\n" link folder/linked roots)" | sed "s,$PWD/,,")"#;
+    assert_eq!(
+        node.refusals("redis", script, &[]),
+        "error: own/main redis-extra own/more/file own/link own/roots granted\n"
+    );
+}
+
+#[test]
 fn redis_falls_back_with_its_edited_users_and_with_enough_databases() {
     havre_harness::need::programs(&["setpriv"]);
     let node = CheckedNode::new(&[]);
