@@ -172,7 +172,7 @@ function Edit-Database([object] $Service, [string] $Name, [string] $Change) {
     throw 'the login is refused'
 }
 
-# Moves the strays beside master. A database stays offline from its first copy to its last switch,
+# Moves the strays beside master. A database stays offline until each file is copied and switched,
 # so each file is current at whichever place master names. Source: Microsoft, "Move User Databases".
 function Import-Database([object] $Service) {
     foreach ($files in Get-Stray $Service | Group-Object Database) {
