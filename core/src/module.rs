@@ -369,8 +369,9 @@ impl Machine for Module {
     fn handle(&mut self, now: Instant, input: ModuleInput, out: &mut Out<Effect>) {
         let Self { kind, watch, clients } = self;
         if let ModuleInput::Completed(op, outcome) = &input
-            && let Some(reach) = clients.completed(now, *op, outcome)
+            && clients.owns(*op)
         {
+            let reach = clients.completed(now, outcome);
             return match kind {
                 MirrorOrFarm::Mirror(pair) => pair.note_client_reach(now, reach),
                 MirrorOrFarm::Farm(farm) => farm.note_client_reach(reach),
@@ -419,11 +420,11 @@ impl Machine for Module {
         watch.settle(now, kind, out);
         watch.handle_timeout(now, kind, out);
         if due(self.next_network_probe()) {
-            let comparison = match &self.kind {
+            let (comparison, partner) = match &self.kind {
                 MirrorOrFarm::Mirror(pair) => pair.client_reach(),
                 MirrorOrFarm::Farm(farm) => farm.client_reach(),
             };
-            self.clients.send(comparison, out);
+            self.clients.send(comparison, partner, out);
         }
     }
 

@@ -5,6 +5,8 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use serde::{Deserialize, Serialize};
 
+use crate::wire::message::ReachExtent;
+
 /// One test that a checker requests from the runtime.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Probe {
@@ -73,16 +75,40 @@ pub enum Probe {
         /// The name of the program in the module's `bin` directory.
         exec: String,
     },
-    /// Tests whether any host replies on each network that has a virtual IP, and on which this node
-    /// and another member have an address. [`Finding::Up`] means that only nodes reply on the
-    /// first such network.
-    ClientNetwork {
-        virtual_ips: Vec<IpAddr>,
-        nodes: Vec<IpAddr>,
-        witness: Option<IpAddr>,
-        /// Hosts that have replied to some node, and are therefore asked first.
-        third_hosts: Vec<Ipv4Addr>,
-    },
+    /// Finds the [`Repliers`] on the networks that have a virtual IP, and on which this node and
+    /// another member have an address. The first one counts, unless nobody replies on another.
+    ClientNetwork(AskedHosts),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AskedHosts {
+    pub virtual_ips: Vec<IpAddr>,
+    pub nodes: Vec<IpAddr>,
+    /// The addresses of the node that this one depends on: its peer, or a leader that forwards.
+    pub partner: Vec<IpAddr>,
+    pub witness: Option<IpAddr>,
+    /// Hosts that have replied to some node, and are therefore asked first.
+    pub third_hosts: Vec<Ipv4Addr>,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Repliers {
+    pub has_node: bool,
+    pub has_witness: bool,
+    pub third_host: Option<Ipv4Addr>,
+    /// Whether the partner has an address on the network, and has not replied.
+    pub lacks_partner: bool,
+}
+
+impl Repliers {
+    pub const fn extent(self) -> ReachExtent {
+        match self {
+            Self { third_host: Some(_), .. } => ReachExtent::ThirdHost,
+            Self { has_witness: true, .. } => ReachExtent::Witness,
+            Self { has_node: true, .. } => ReachExtent::Nodes,
+            _ => ReachExtent::Nobody,
+        }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -100,6 +126,5 @@ pub enum Finding {
     },
     /// The probe could not be run. The string gives the reason and the remedy.
     Unable(String),
-    /// This host, which is no node, replies on the clients' network.
-    Replier(Ipv4Addr),
+    Repliers(Repliers),
 }

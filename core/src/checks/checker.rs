@@ -391,7 +391,7 @@ impl Checker {
         let Some(running) = self.running.as_mut() else { return };
         (running.is_late, running.is_confirming) = (false, false);
         let (healthy, detail) = match finding {
-            Finding::Up | Finding::Replier(_) => (true, String::new()),
+            Finding::Up | Finding::Repliers(_) => (true, String::new()),
             Finding::Down(text) => (false, text.clone()),
             Finding::Count(count) => {
                 let (least, below) = self.settings.range;

@@ -182,7 +182,7 @@ impl Checks {
                 return;
             }
             Finding::Down(text) | Finding::Unable(text) => format!("failed: {text}"),
-            Finding::Count(_) | Finding::Module { .. } | Finding::Replier(_) => {
+            Finding::Count(_) | Finding::Module { .. } | Finding::Repliers(_) => {
                 "has no exit status".to_owned()
             }
         };

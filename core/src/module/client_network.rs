@@ -5,7 +5,7 @@
 //! its heartbeats. Silence alone proves nothing, because the whole network may be down. A node is
 //! *cut off* only if it reaches less than another node does.
 //!
-//! A node may also reach other nodes, and no *third host*. The heartbeats name one such host, so
+//! A node may also reach other members, and no *third host*. The heartbeats name one such host, so
 //! that all nodes ask the same.
 //!
 //! Source: docs/adr/0030-protection-without-staff.md
@@ -21,13 +21,13 @@ use super::NumberedModule;
 use crate::{
     config::{cluster::ClusterConfig, module::ServiceMode},
     effect::{Effect, Outcome},
-    ids::{CheckerId, ModuleId, OpId},
+    ids::{CheckerId, ModuleId, NodeId, OpId},
     machine::Out,
     mutant::{self, Mutant},
-    probe::{Finding, Probe},
+    probe::{AskedHosts, Finding, Probe, Repliers},
     status::ClientSilence,
     time::Instant,
-    wire::message::ClientReach,
+    wire::message::{ClientReach, ReachExtent},
 };
 
 /// The probes use this id, which no configured checker has.
@@ -48,7 +48,7 @@ const OP_BIT: u64 = 1 << 45;
 pub(super) struct ClientNetworkProbes {
     module: ModuleId,
     virtual_ips: Vec<IpAddr>,
-    nodes: Vec<IpAddr>,
+    nodes: Vec<(NodeId, IpAddr)>,
     witness: Option<IpAddr>,
     is_needed: bool,
     has_one_network: bool,
@@ -83,7 +83,7 @@ impl ClientNetworkProbes {
         let virtual_ips = config.interfaces.iter().flat_map(|it| &it.addresses).map(|it| it.addr);
         self.virtual_ips = Vec::from_iter(virtual_ips);
         let nodes = cluster.lans.iter().flat_map(|lan| &lan.nodes);
-        self.nodes = nodes.filter_map(|node| node.addr.parse().ok()).collect();
+        self.nodes = nodes.filter_map(|it| Some((it.node, it.addr.parse().ok()?))).collect();
         self.witness = cluster.witness.as_ref().and_then(|witness| witness.addr.parse().ok());
         self.has_one_network = cluster.lans.len() == 1;
         self.is_needed = !self.virtual_ips.is_empty() && config.service.mode != ServiceMode::Light;
@@ -97,36 +97,48 @@ impl ClientNetworkProbes {
         OpId(u64::from(self.module.0) << 48 | OP_BIT | self.number)
     }
 
-    pub(super) fn send(&mut self, comparison: &ReachComparison, out: &mut Out<Effect>) {
-        let what = Probe::ClientNetwork {
+    pub(super) fn send(
+        &mut self,
+        comparison: &ReachComparison,
+        partner: Option<NodeId>,
+        out: &mut Out<Effect>,
+    ) {
+        let of_partner = self.nodes.iter().filter(|(node, _)| Some(*node) == partner);
+        let third_hosts = [comparison.own.third_host, comparison.named];
+        let what = Probe::ClientNetwork(AskedHosts {
             virtual_ips: self.virtual_ips.clone(),
-            nodes: self.nodes.clone(),
+            nodes: self.nodes.iter().map(|(_, addr)| *addr).collect(),
+            partner: of_partner.map(|(_, addr)| *addr).collect(),
             witness: self.witness,
-            third_hosts: [comparison.replier, comparison.named].into_iter().flatten().collect(),
-        };
+            third_hosts: third_hosts.into_iter().flatten().collect(),
+        });
         (self.number, self.next) = (self.number + 1, None);
         let (op, module) = (self.op(), self.module);
         out.push(Effect::Probe { op, module, checker: CHECKER, what, limit: None });
     }
 
-    /// Returns `None` if `op` is another operation.
-    pub(super) fn completed(
-        &mut self,
-        now: Instant,
-        op: OpId,
-        outcome: &Outcome,
-    ) -> Option<ClientReach> {
-        (op == self.op()).then(|| {
-            self.next = Some(now + PERIOD);
-            match outcome {
-                Outcome::Probed(Finding::Replier(host)) => ClientReach::Replies(*host),
-                Outcome::Probed(Finding::Up) => ClientReach::OnlyNodes(None),
-                // With one network, the heartbeats themselves reveal a dead interface.
-                Outcome::Probed(Finding::Down(_)) if !self.has_one_network => ClientReach::Silence,
-                _ => ClientReach::Unknown,
-            }
-        })
+    pub(super) fn owns(&self, op: OpId) -> bool {
+        op == self.op()
     }
+
+    /// Returns `None` if the probe shows nothing.
+    pub(super) fn completed(&mut self, now: Instant, outcome: &Outcome) -> Option<Repliers> {
+        self.next = Some(now + PERIOD);
+        let Outcome::Probed(Finding::Repliers(repliers)) = *outcome else { return None };
+        // With one network, the heartbeats themselves reveal a lost node.
+        let lacks_node = repliers.lacks_partner || repliers.extent() == ReachExtent::Nobody;
+        (!(self.has_one_network && lacks_node)).then_some(repliers)
+    }
+}
+
+/// A time in which this node is worse off than another.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+struct CurrentCut {
+    since: Instant,
+    /// How many probes have ended since then.
+    probes: u32,
+    /// What the other node reaches.
+    rival: Option<ReachExtent>,
 }
 
 /// The cuts that have followed each other within [`STEADY`].
@@ -134,6 +146,7 @@ impl ClientNetworkProbes {
 struct RecentCuts {
     total: Duration,
     last_end: Instant,
+    rival: Option<ReachExtent>,
     /// Whether several of them add up to [`LASTING`].
     are_grave: bool,
 }
@@ -142,90 +155,95 @@ struct RecentCuts {
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub(super) struct ReachComparison {
     pub(super) own: ClientReach,
-    /// The third host that has last replied to this node.
-    replier: Option<Ipv4Addr>,
+    pub(super) lacks_partner: bool,
     /// The third host that another node names.
     named: Option<Ipv4Addr>,
     /// How many probes in a row have got no reply.
     silences: u32,
-    /// How many probes have ended since `cut_off_since`.
-    probes_while_cut_off: u32,
-    cut_off_since: Option<Instant>,
+    cut: Option<CurrentCut>,
     recent_cuts: Option<RecentCuts>,
     /// From when on a node that reaches less than this one counts as cut off.
     other_is_cut_off_at: Option<Instant>,
 }
 
 impl ReachComparison {
-    pub(super) fn note(&mut self, own: ClientReach) {
-        self.silences =
-            if own == ClientReach::Silence { self.silences.saturating_add(1) } else { 0 };
-        self.replier = own.third_host().or(self.replier);
-        self.own = match own {
-            ClientReach::OnlyNodes(_) => ClientReach::OnlyNodes(self.replier),
-            other => other,
-        };
-        if self.cut_off_since.is_some() && !matches!(own, ClientReach::Replies(_)) {
-            self.probes_while_cut_off = self.probes_while_cut_off.saturating_add(1);
+    pub(super) fn note(&mut self, repliers: Option<Repliers>) {
+        let third_host = repliers.and_then(|it| it.third_host).or(self.own.third_host);
+        self.own = ClientReach { extent: repliers.map(Repliers::extent), third_host };
+        self.lacks_partner = repliers.is_some_and(|it| it.lacks_partner);
+        let is_silent = self.own.extent == Some(ReachExtent::Nobody);
+        self.silences = if is_silent { self.silences.saturating_add(1) } else { 0 };
+        if let Some(cut) = &mut self.cut {
+            cut.probes = cut.probes.saturating_add(1);
         }
     }
 
     pub(super) fn silence(&self) -> Option<ClientSilence> {
-        if self.silences >= SILENCES_MIN && !self.seems_cut_off() {
-            return Some(ClientSilence::AllNodes);
+        let is_silent = self.silences >= SILENCES_MIN;
+        match self.cut {
+            None => is_silent.then_some(ClientSilence::AllNodes),
+            Some(cut) => (cut.rival > self.own.extent && (is_silent || cut.probes >= SILENCES_MIN))
+                .then_some(ClientSilence::ThisNode),
         }
-        let is_sure = self.silences.max(self.probes_while_cut_off) >= SILENCES_MIN;
-        is_sure.then_some(ClientSilence::ThisNode)
     }
 
     /// Describes a repeated silence for the verdict, even if no other node is better off.
     pub(super) fn problem(&self) -> Option<String> {
-        let unsteady = self.is_unsteady().then(|| self.handicap());
-        self.silence().map(ClientSilence::problem).or(unsteady)
+        let is_sure = self.is_unsteady() || self.cut.is_some_and(|it| it.probes >= SILENCES_MIN);
+        self.silence().map(ClientSilence::problem).or_else(|| is_sure.then(|| self.handicap()))
     }
 
     /// Describes why this node [seems cut off](Self::seems_cut_off).
     pub(super) fn handicap(&self) -> String {
-        if self.cut_off_since.is_some() {
-            return ClientSilence::ThisNode.problem();
-        }
-        "this node keeps losing the network of the virtual IP, although another node does not; \
-         check the cable, the network interface and its switch port"
-            .to_owned()
+        let text = match self.cut {
+            Some(cut) if cut.rival > self.own.extent => return ClientSilence::ThisNode.problem(),
+            _ if self.is_unsteady() => {
+                "this node keeps losing the network of the virtual IP, although another node does \
+                 not; check the cable, the network interface and its switch port"
+            }
+            _ => {
+                "the leader cannot forward clients to this node on the network of the virtual IP; \
+                 check the switches between them, and switch port isolation off"
+            }
+        };
+        text.to_owned()
     }
 
-    pub(super) fn compare(&mut self, now: Instant, others: impl Iterator<Item = ClientReach>) {
+    /// `forwarder` is the reach of the partner, if all clients come through that node.
+    pub(super) fn compare(
+        &mut self,
+        now: Instant,
+        others: impl Iterator<Item = ClientReach>,
+        forwarder: Option<ClientReach>,
+    ) {
         let others = Vec::from_iter(others);
-        let replying = others.iter().filter(|it| matches!(it, ClientReach::Replies(_)));
-        self.named = replying.chain(&others).find_map(|it| it.third_host());
+        let best = others.iter().max_by_key(|it| (it.extent, it.third_host.is_some()));
+        self.named = best.and_then(|it| it.third_host);
 
         let worse = others.iter().find(|it| self.own.exceeds(**it));
         self.other_is_cut_off_at = worse.map(|it| {
-            // That node may not have asked the host that this node names yet.
-            let probes = SILENCES_MIN + if *it == ClientReach::Silence { 0 } else { SILENCES_MIN };
+            // A node that gets replies may not have asked the host that this node names yet.
+            let probes = if it.is_heard() { 2 * SILENCES_MIN } else { SILENCES_MIN };
             self.other_is_cut_off_at.unwrap_or(now + PERIOD * probes)
         });
 
-        let is_worse = others.iter().any(|it| it.exceeds(self.own))
-            && !mutant::active(Mutant::ClientNetworkIgnored);
-        if is_worse {
-            self.cut_off_since.get_or_insert(now);
+        let lost_forwarder =
+            forwarder.filter(|it| self.lacks_partner && it.is_heard() && !self.own.exceeds(*it));
+        let rival = (best.copied().filter(|it| it.exceeds(self.own)).or(lost_forwarder))
+            .filter(|_| !mutant::active(Mutant::ClientNetworkIgnored));
+        if let Some(ClientReach { extent: rival, .. }) = rival {
+            self.cut.get_or_insert(CurrentCut { since: now, probes: 0, rival }).rival = rival;
             return;
         }
-        self.end_cut(now);
+        if let Some(CurrentCut { since, rival, .. }) = self.cut.take() {
+            let earlier = self.recent_cuts.map(|it| it.total);
+            let total = earlier.unwrap_or_default() + (now - since);
+            let are_grave = earlier.is_some() && total >= LASTING;
+            self.recent_cuts = Some(RecentCuts { total, last_end: now, rival, are_grave });
+        }
         // An outage of the whole network hits the nodes at slightly different times.
-        let is_another_well = others.iter().any(|it| !self.own.exceeds(*it) && it.is_heard());
-        self.recent_cuts.take_if(|cuts| !is_another_well || now >= cuts.last_end + STEADY);
-    }
-
-    fn end_cut(&mut self, now: Instant) {
-        let probes = std::mem::take(&mut self.probes_while_cut_off);
-        // A single lost probe is no cut.
-        let Some(since) = self.cut_off_since.take().filter(|_| probes > 0) else { return };
-        let earlier = self.recent_cuts.map(|it| it.total);
-        let total = earlier.unwrap_or_default() + (now - since);
-        let are_grave = earlier.is_some() && total >= LASTING;
-        self.recent_cuts = Some(RecentCuts { total, last_end: now, are_grave });
+        let best = best.and_then(|it| it.extent);
+        self.recent_cuts.take_if(|cuts| best < cuts.rival || now >= cuts.last_end + STEADY);
     }
 
     /// Returns whether this node is cut off again and again, even if it is not at this moment.
@@ -234,7 +252,7 @@ impl ReachComparison {
     }
 
     pub(super) fn seems_cut_off(&self) -> bool {
-        self.cut_off_since.is_some() || self.is_unsteady()
+        self.cut.is_some() || self.is_unsteady()
     }
 
     pub(super) fn is_other_cut_off(&self, now: Instant) -> bool {
@@ -242,6 +260,6 @@ impl ReachComparison {
     }
 
     pub(super) fn is_cut_off(&self, now: Instant) -> bool {
-        self.cut_off_since.is_some_and(|since| now >= since + LASTING) || self.is_unsteady()
+        self.cut.is_some_and(|it| now >= it.since + LASTING) || self.is_unsteady()
     }
 }

@@ -37,6 +37,7 @@ use crate::{
     farm::election::{self, FarmView},
     ids::NodeId,
     machine::{Machine, Out, earliest},
+    members::MemberSlot,
     membership::link::HeartbeatOutcome,
     module::{
         ModuleInput, ModuleStart,
@@ -45,9 +46,10 @@ use crate::{
         runner::{ModuleKind, ProcedureRunner},
     },
     mutant::{self, Mutant},
+    probe::Repliers,
     status::{DrainState, Phase, State, StateReason, WaitReason},
     time::Instant,
-    wire::message::{ApplicationHealth, ClientReach, FarmSummary},
+    wire::message::{ApplicationHealth, FarmSummary},
 };
 
 pub use self::settings::FarmSettings;
@@ -57,6 +59,9 @@ const EVALUATE_PERIOD: std::time::Duration = std::time::Duration::from_millis(25
 /// The delay before a retry if the operating system failed to set up an address or the packet
 /// filter.
 const RETRY_PERIOD: std::time::Duration = std::time::Duration::from_secs(5);
+
+/// A leader that has missed this many heartbeats is not blamed on the clients' network.
+const FORWARDER_PULSES: u32 = 5;
 
 /// The reason why the module's record is being written.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -76,6 +81,7 @@ pub struct FarmModule {
     shares: FilterState,
     view: FarmView,
     clients: ReachComparison,
+    forwarder_heard_at: Instant,
     health: ApplicationHealth,
     /// Whether the application is running and may receive clients.
     open: bool,
@@ -123,6 +129,7 @@ impl FarmModule {
             shares: FilterState::new(&settings, beginning.last_number),
             view: FarmView::default(),
             clients: ReachComparison::default(),
+            forwarder_heard_at: Instant::ZERO,
             health: ApplicationHealth::Good,
             open: false,
             drain: DrainState::No,
@@ -158,12 +165,27 @@ impl FarmModule {
     }
 
     /// Takes effect with the next heartbeat of another member.
-    pub fn note_client_reach(&mut self, reach: ClientReach) {
+    pub fn note_client_reach(&mut self, reach: Option<Repliers>) {
         self.clients.note(reach);
     }
 
-    pub(super) const fn client_reach(&self) -> &ReachComparison {
-        &self.clients
+    /// Also returns the partner.
+    pub(super) fn client_reach(&self) -> (&ReachComparison, Option<NodeId>) {
+        (&self.clients, self.forwarder().and_then(|slot| self.settings.node_at(slot)))
+    }
+
+    /// Returns the other member through which all clients come.
+    fn forwarder(&self) -> Option<MemberSlot> {
+        self.view.leader.filter(|it| self.settings.directed() && Some(*it) != self.settings.own)
+    }
+
+    fn compare_client_reach(&mut self, now: Instant) {
+        let serving = || self.roster.counted().filter(|(_, summary)| summary.ready);
+        // A dead leader replies to no probe either, and may count as alive for a long time.
+        let is_heard = now < self.forwarder_heard_at + self.settings.pulse * FORWARDER_PULSES;
+        let forwarder = serving().find(|(slot, _)| is_heard && Some(*slot) == self.forwarder());
+        let forwarder = forwarder.map(|(_, summary)| summary.clients);
+        self.clients.compare(now, serving().map(|(_, summary)| summary.clients), forwarder);
     }
 
     fn procedure_options(&self) -> FarmProcedureOptions {
@@ -229,6 +251,9 @@ impl FarmModule {
         let old = |awake| echo.is_none_or(|echo| echo.sent < awake);
         if self.awake_since.is_some_and(old) {
             return;
+        }
+        if self.forwarder().is_some_and(|slot| self.settings.node_at(slot) == Some(from.0)) {
+            self.forwarder_heard_at = now;
         }
         let mut events = Vec::new();
         let said = latest.then_some((summary, echo.map(|echo| echo.sent)));
@@ -313,8 +338,7 @@ impl FarmModule {
         if self.runner.sequence.is_some() {
             return;
         }
-        let serving = self.roster.counted().filter(|(_, summary)| summary.ready);
-        self.clients.compare(now, serving.map(|(_, summary)| summary.clients));
+        self.compare_client_reach(now);
         let cut_off =
             self.clients.is_cut_off(now).then(|| WaitReason::Address(self.clients.handicap()));
         let wait_reason = self.runner.held.clone().or_else(|| self.conflict()).or(cut_off);

@@ -22,11 +22,12 @@ use crate::{
         mirror::{self, Mirror},
         watch::{CheckedModule, ChecksRequest, LINKS_MAX, ModuleFacts},
     },
+    probe::Repliers,
     quorum::{self, Quorum, policy, twins::WitnessTwins},
     rng::Rng,
     status::{ModuleStatus, Phase, State},
     time::Instant,
-    wire::message::{ClientReach, Message, MirrorSummary},
+    wire::message::{Message, MirrorSummary},
 };
 
 /// The maximum number of outputs that one input may cause. Exceeding it indicates a bug in Havre.
@@ -233,11 +234,13 @@ impl MirrorModule {
         self.mirror.set_reach(mirror::NetworkReach { witness, other_witness, sighting, all_links });
     }
 
-    pub fn note_client_reach(&mut self, now: Instant, reach: ClientReach) {
+    pub fn note_client_reach(&mut self, now: Instant, reach: Option<Repliers>) {
         self.mirror.note_client_reach(now, reach);
     }
 
-    pub(super) const fn client_reach(&self) -> &super::client_network::ReachComparison {
+    pub(super) const fn client_reach(
+        &self,
+    ) -> (&super::client_network::ReachComparison, Option<NodeId>) {
         self.mirror.client_reach()
     }
 

@@ -99,35 +99,31 @@ pub struct FarmSummary {
 
 /// The result of a node's last probe of the clients' network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub enum ClientReach {
-    #[default]
-    Unknown,
-    /// This host, which is no node, has replied.
-    Replies(Ipv4Addr),
-    Silence,
-    /// Only a node has replied. The address is that of another host that used to reply.
-    OnlyNodes(Option<Ipv4Addr>),
+pub struct ClientReach {
+    /// `None` if the node cannot tell.
+    pub extent: Option<ReachExtent>,
+    /// The third host that has last replied to the node.
+    pub third_host: Option<Ipv4Addr>,
+}
+
+/// The best sign of clients among the hosts that reply to a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum ReachExtent {
+    Nobody,
+    Nodes,
+    Witness,
+    /// A host that is no member of the cluster, or a gateway.
+    ThirdHost,
 }
 
 impl ClientReach {
     /// Returns whether any host has replied.
-    pub const fn is_heard(self) -> bool {
-        matches!(self, Self::Replies(_) | Self::OnlyNodes(_))
+    pub fn is_heard(self) -> bool {
+        self.extent > Some(ReachExtent::Nobody)
     }
 
-    pub const fn exceeds(self, other: Self) -> bool {
-        matches!(
-            (self, other),
-            (Self::Replies(_) | Self::OnlyNodes(_), Self::Silence)
-                | (Self::Replies(_), Self::OnlyNodes(_))
-        )
-    }
-
-    pub const fn third_host(self) -> Option<Ipv4Addr> {
-        match self {
-            Self::Replies(host) | Self::OnlyNodes(Some(host)) => Some(host),
-            _ => None,
-        }
+    pub fn exceeds(self, other: Self) -> bool {
+        other.extent.is_some() && self.extent > other.extent
     }
 }
 

@@ -8,14 +8,9 @@ mod processes;
 mod program;
 mod service;
 
-use std::{
-    io,
-    net::{IpAddr, Ipv4Addr},
-    path::PathBuf,
-    time::Duration,
-};
+use std::{io, net::IpAddr, path::PathBuf, time::Duration};
 
-use havre_core::probe::Finding;
+use havre_core::probe::{AskedHosts, Finding};
 use havre_runtime::{
     node::server::on_a_thread,
     system::{
@@ -97,14 +92,8 @@ impl SystemProbes for LinuxProbes {
         service::watch(name, report).await;
     }
 
-    fn client_network(
-        virtual_ips: &[IpAddr],
-        nodes: &[IpAddr],
-        witness: Option<IpAddr>,
-        third_hosts: &[Ipv4Addr],
-    ) -> Finding {
-        client_network::probe(virtual_ips, nodes, witness, third_hosts)
-            .unwrap_or_else(|error| Finding::Unable(error.to_string()))
+    fn client_network(asked: &AskedHosts) -> Finding {
+        client_network::probe(asked).unwrap_or_else(|error| Finding::Unable(error.to_string()))
     }
 
     fn link_of(addr: IpAddr) -> Finding {

@@ -93,12 +93,7 @@ pub trait SystemProbes: Default + 'static {
     fn link_of(addr: IpAddr) -> Finding;
 
     /// Runs [`Probe::ClientNetwork`](havre_core::probe::Probe::ClientNetwork).
-    fn client_network(
-        _virtual_ips: &[IpAddr],
-        _nodes: &[IpAddr],
-        _witness: Option<IpAddr>,
-        _third_hosts: &[std::net::Ipv4Addr],
-    ) -> Finding {
+    fn client_network(_asked: &havre_core::probe::AskedHosts) -> Finding {
         Finding::Unable("this system cannot probe the clients' network".to_owned())
     }
 

@@ -17,7 +17,7 @@ use havre_core::{
     effect::{Command, ModuleCommand, NodeInput, Outcome, ScriptName},
     ids::{CheckerId, OpId, RequestId},
     module::client_network,
-    probe::{Finding, Probe},
+    probe::{AskedHosts, Finding, Probe, Repliers},
 };
 
 use crate::{
@@ -54,7 +54,8 @@ pub(super) struct CheckedSubjects {
     watched: BTreeSet<CheckerId>,
     /// The probes that have not completed yet.
     pending_probes: BTreeMap<OpId, CheckerId>,
-    overlooks_client: bool,
+    /// Whom the last probe of the clients' network has asked.
+    asked: Option<AskedHosts>,
     /// The number of probes that reported a failure.
     pub(super) hits: u64,
 }
@@ -100,6 +101,7 @@ impl DirectEngine<'_> {
 
     /// A node knows the client only if it runs the application, or if the probe names the client.
     fn ask_client_network(&mut self, host: HostId) -> Finding {
+        let asked = self.machines[host.index()].os.subjects.asked.as_ref();
         let replies = |other: HostId| {
             other != host
                 && ([HostId::R, HostId::C].contains(&other)
@@ -107,30 +109,33 @@ impl DirectEngine<'_> {
                 && self.net.is_open(0, host, other)
                 && self.net.is_open(0, other, host)
         };
-        let knows_client = !self.machines[host.index()].os.subjects.overlooks_client
-            || self.application_works(host);
-        let mut third_hosts = vec![HostId::C, HostId::R, HostId::W];
+        let knows_client = self.application_works(host)
+            || asked.is_none_or(|it| it.third_hosts.iter().any(|it| *it == ip_of(HostId::C)));
+        let mut third_hosts = vec![HostId::C, HostId::R];
         third_hosts.retain(|it| knows_client || *it != HostId::C);
-        let replier = third_hosts.iter().copied().find(|it| replies(*it)).map(ip_of);
-        let is_heard = self.plan.setup.nodes().into_iter().any(replies);
-        for other in third_hosts {
+        let nodes = self.plan.setup.nodes();
+        let is_partner = |node: HostId| asked.is_some_and(|it| it.partner.contains(&ip_of(node)));
+        let repliers = Repliers {
+            has_node: nodes.iter().any(|it| replies(*it)),
+            has_witness: replies(HostId::W),
+            third_host: match third_hosts.iter().copied().find(|it| replies(*it)).map(ip_of) {
+                Some(IpAddr::V4(replier)) => Some(replier),
+                _ => None,
+            },
+            lacks_partner: nodes.iter().any(|it| is_partner(*it) && !replies(*it)),
+        };
+        for other in third_hosts.into_iter().chain([HostId::W]) {
             if !self.net.is_open(0, host, other) {
                 // Count the lost request as a hit of the fault.
                 self.net.send(self.now, 0, host, other);
             }
         }
-        match replier {
-            Some(IpAddr::V4(replier)) => Finding::Replier(replier),
-            _ if is_heard => Finding::Up,
-            _ => Finding::Down("simulated".into()),
-        }
+        Finding::Repliers(repliers)
     }
 
-    /// Notes which hosts the probe `what` asks.
-    pub(super) fn note_asked_hosts(&mut self, host: HostId, what: &Probe) {
-        if let Probe::ClientNetwork { third_hosts, .. } = what {
-            self.machines[host.index()].os.subjects.overlooks_client =
-                third_hosts.iter().all(|it| *it != ip_of(HostId::C));
+    pub(super) fn note_asked_hosts(&mut self, host: HostId, what: Probe) {
+        if let Probe::ClientNetwork(asked) = what {
+            self.machines[host.index()].os.subjects.asked = Some(asked);
         }
     }
 

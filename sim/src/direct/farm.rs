@@ -360,12 +360,14 @@ pub(super) fn node_config(setup: &ClusterSetup, farm: &FarmSetup, host: HostId) 
     let power = |n: u8| farm.powers.get(usize::from(n)).copied().unwrap_or(1);
     let host_line = |n: u8| format!("<host name=\"n{}\" power=\"{}\"/>", n + 1, power(n));
     let hosts: String = (0..farm.nodes).map(host_line).collect();
+    // The shipped farms forward, but only the nodes' decisions about that are simulated.
+    let kind = if setup.unattended { "vmac_directed" } else { "vmac_invisible" };
     let pulse = setup.pulse.as_millis();
     let slost = setup.timeout.as_millis() / pulse.max(1);
     let text = format!(
         "<safe><service mode=\"farm\" boot=\"auto\">\
          <farm pulse=\"{pulse}ms\" slost_count=\"{slost}\" mlost_count=\"{}\">{used}</farm>\
-         <vip><interface_list><interface><virtual_interface type=\"vmac_invisible\">\
+         <vip><interface_list><interface><virtual_interface type=\"{kind}\">\
          <virtual_addr addr=\"{ADDRESS}\" where=\"alias\"/></virtual_interface></interface>\
          </interface_list><loadbalancing_list><group name=\"web\"><cluster>{hosts}</cluster>\
          <rule port=\"80\" proto=\"tcp\" filter=\"on_addr\"/></group></loadbalancing_list></vip>\

@@ -135,7 +135,7 @@ impl DirectEngine<'_> {
             }
             Effect::Answer { request: _, answer } => self.command_answered(host, &answer),
             Effect::Probe { op, module: _, checker, what, limit } => {
-                self.note_asked_hosts(host, &what);
+                self.note_asked_hosts(host, what);
                 self.probe(host, op, checker, limit.map(micros));
             }
             Effect::Watch { module: _, checker, what: _ } => self.watch(host, checker),

@@ -56,7 +56,7 @@ enum SiteTrouble {
     Handicap,
     /// The clients' network fails for one node or for both, although the links stay up.
     ClientsAway,
-    /// One node reaches its peer, and nobody else. The peer may lose the witness too.
+    /// One node reaches other members, and nobody else. Either node may lose the witness too.
     Isolation,
     /// The checker cannot probe an application that works. No crash may follow, because a lone
     /// node could not notice it.
@@ -306,7 +306,8 @@ fn isolation(draw: &mut DrawSequence, mut after: impl FnMut(Duration, PlanAction
     let host = draw.pick(&HostId::DATA);
     let (from, mut pause) = (Selector::Host(host), draw.millis(0, 30_000));
     // The oracle may look between the cuts, and a node that reaches the router seems healthy.
-    for to in [HostId::W, HostId::R, HostId::C].map(Selector::Host) {
+    let lost = [HostId::W, HostId::R, HostId::C].map(Selector::Host);
+    for to in lost.into_iter().skip(draw.pick(&[0, 0, 1])) {
         after(std::mem::take(&mut pause), PlanAction::Cut { from, to, both: true, net: None });
     }
     if draw.one_in(2) {

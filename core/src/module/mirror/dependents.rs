@@ -154,7 +154,7 @@ impl Mirror {
         // While this application is starting, its dependents are rightly down.
         let may_move = self.summary().is_some_and(|it| it.phase == Phase::Ready && it.failover)
             && self.takeover_chance() != TakeoverChance::None
-            && self.handicap().is_none()
+            && self.may_fetch_application()
             && self.dependency.is_none();
         if may_move && now >= since + delay {
             let by = comparison("a module that depends on this one can run only here".into());

@@ -23,10 +23,11 @@ use crate::{
         sequence::{ProcedureStep, RunningProcedure},
     },
     mutant::{self, Mutant},
+    probe::Repliers,
     status::{Phase, State},
     time::Instant,
     wire::message::{
-        ApplicationHealth, ClientReach, ServingFitness, StartOutlook, WitnessSighting,
+        ApplicationHealth, ReachExtent, ServingFitness, StartOutlook, WitnessSighting,
     },
 };
 
@@ -110,18 +111,19 @@ impl Mirror {
         self.reach = reach;
     }
 
-    pub fn note_client_reach(&mut self, now: Instant, reach: ClientReach) {
+    pub fn note_client_reach(&mut self, now: Instant, reach: Option<Repliers>) {
         self.clients.note(reach);
         self.compare_client_reach(now);
     }
 
-    pub(in crate::module) const fn client_reach(&self) -> &ReachComparison {
-        &self.clients
+    /// Also returns the partner.
+    pub(in crate::module) const fn client_reach(&self) -> (&ReachComparison, Option<NodeId>) {
+        (&self.clients, Some(self.settings.peer))
     }
 
     /// Returns whether this node reaches only its peer, while the peer reaches the witness.
     fn is_isolated(&self) -> bool {
-        matches!(self.clients.own, ClientReach::OnlyNodes(_))
+        self.clients.own.extent == Some(ReachExtent::Nodes)
             && self.reach.all_links
             && !self.reach.witness
             && self.summary().and_then(|it| it.fitness).is_some_and(|it| it.reaches_witness)
@@ -130,14 +132,14 @@ impl Mirror {
 
     pub(super) fn compare_client_reach(&mut self, now: Instant) {
         let peer = self.summary().filter(|it| it.started).and_then(|it| it.fitness);
-        self.clients.compare(now, peer.into_iter().map(|it| it.clients));
+        self.clients.compare(now, peer.into_iter().map(|it| it.clients), None);
     }
 
     /// Returns whether this primary seems to have lost its clients, and the peer could serve them.
     /// It must not make the peer outdated then, because replication may use the same interface.
     pub(super) fn is_about_to_yield(&self) -> bool {
         self.clients.seems_cut_off()
-            && self.clients.own == ClientReach::Silence
+            && (self.clients.lacks_partner || !self.clients.own.is_heard())
             && matches!(self.mode, MirrorMode::Primary { .. })
             && self.settings.failover
             && self.has_successor()
@@ -184,7 +186,7 @@ impl Mirror {
     }
 
     /// Describes why clients are better served by the peer, if they are.
-    pub(super) fn handicap(&self) -> Option<String> {
+    fn handicap(&self) -> Option<String> {
         self.handicap_beside(self.summary()?.fitness.filter(|it| it.start == StartOutlook::Good)?)
     }
 
@@ -192,6 +194,11 @@ impl Mirror {
     fn grave_handicap(&self) -> Option<String> {
         let is_tried = self.is_gravely_handicapped() && self.settings.retries;
         self.handicap_beside(self.summary()?.fitness.filter(|_| is_tried)?)
+    }
+
+    /// Returns whether the application would be no worse off here than on the peer.
+    pub(super) fn may_fetch_application(&self) -> bool {
+        self.handicap().is_none() && self.grave_handicap().is_none()
     }
 
     fn is_gravely_handicapped(&self) -> bool {

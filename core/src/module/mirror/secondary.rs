@@ -273,7 +273,7 @@ impl Mirror {
             return;
         }
         let may_start = !self.has_failed_takeover() || self.after_failure == FailureSequel::Repair;
-        if may_start && self.handicap().is_none() && self.dependency.is_none() {
+        if may_start && self.may_fetch_application() && self.dependency.is_none() {
             self.notify(
                 EventKind::ActionCalled { action: ModuleAction::Swap, by: Actor::DefaultPrimary },
                 out,

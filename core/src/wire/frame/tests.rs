@@ -55,7 +55,10 @@ fn heartbeat() -> Message {
             has_room: false,
             reaches_witness: true,
             witness: Some(crate::wire::message::WitnessSighting { run: 0x0102_0304, replies: 2 }),
-            clients: crate::wire::message::ClientReach::Silence,
+            clients: crate::wire::message::ClientReach {
+                extent: Some(crate::wire::message::ReachExtent::Witness),
+                third_host: None,
+            },
         }),
     };
     Message::Heartbeat(Heartbeat {
@@ -76,6 +79,7 @@ fn the_heartbeat_of_a_full_node_fits_into_a_datagram() {
     summary.signature = u64::MAX;
     summary.editions = Some(Editions { own: u32::MAX.into(), peer: u32::MAX.into() });
     summary.resources = vec![ResourceState::Down; 16];
+    summary.fitness.as_mut().expect("it has one").clients.third_host = Some([255; 4].into());
     heartbeat.modules = vec![summary; MODULES_MAX];
     encode(VERSION_NEWEST, &Message::Heartbeat(heartbeat)).expect("it fits");
 }
@@ -184,7 +188,7 @@ fn the_bytes_of_membership_changes_never_change() {
 fn versions_2_and_3_only_append_fields_to_the_summaries_of_heartbeats() {
     assert_eq!(VERSION_NEWEST, 3);
     for (version, tail, farm_tail) in
-        [(2, "010706", ""), (3, "010706010100010201fc04030201020109", "0000")]
+        [(2, "010706", ""), (3, "0107060101000101020001fc04030201020109", "000000")]
     {
         let found =
             Vec::from_iter(samples().iter().map(|it| hex(&encode(version, it).expect("small"))));

@@ -9,7 +9,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use havre_core::probe::Finding;
+use havre_core::{
+    probe::{AskedHosts, Finding, Repliers},
+    wire::message::ReachExtent,
+};
 
 use crate::network::{
     arp,
@@ -30,24 +33,6 @@ const SHARED_PERIOD: Duration = Duration::from_secs(1);
 const SEARCH_LENGTH: usize = 264;
 const SEARCH_CYCLE: usize = 1_800;
 
-/// Who has replied to one probe.
-#[derive(Clone, Copy, Default)]
-struct Repliers {
-    has_node: bool,
-    has_witness: bool,
-    third_host: Option<Ipv4Addr>,
-}
-
-impl Repliers {
-    const fn has_member(self) -> bool {
-        self.has_node || self.has_witness
-    }
-
-    const fn is_empty(self) -> bool {
-        !self.has_node && self.third_host.is_none()
-    }
-}
-
 /// What is known of one network.
 #[derive(Default)]
 struct ProbedNetwork {
@@ -59,28 +44,31 @@ struct ProbedNetwork {
     known: BTreeMap<IpAddr, [u8; 6]>,
     /// The Ethernet addresses of the other nodes, which also reply for their virtual IPs.
     nodes: BTreeMap<IpAddr, [u8; 6]>,
+}
+
+/// This node's address on a network, and its partner's.
+type ProbeKey = (Ipv4Addr, Option<IpAddr>);
+
+static NETWORKS: Mutex<BTreeMap<ProbeKey, ProbedNetwork>> = Mutex::new(BTreeMap::new());
+
+/// Whom one probe asks on one network.
+struct ProbeRequests {
+    first: BTreeSet<IpAddr>,
+    /// A few of these are asked next, if the first have left a doubt.
+    others: Vec<IpAddr>,
+    partner: Option<IpAddr>,
+    /// A witness that is also a gateway counts as a third host, and is not named here.
     witness: Option<IpAddr>,
 }
 
-/// The key is this node's address on the network.
-static NETWORKS: Mutex<BTreeMap<Ipv4Addr, ProbedNetwork>> = Mutex::new(BTreeMap::new());
-
-pub(super) fn probe(
-    virtual_ips: &[IpAddr],
-    nodes: &[IpAddr],
-    witness: Option<IpAddr>,
-    third_hosts: &[Ipv4Addr],
-) -> io::Result<Finding> {
+pub(super) fn probe(asked: &AskedHosts) -> io::Result<Finding> {
     let mut netlink = Netlink::open(NetlinkFamily::Route)?;
     let machine = MachineNetwork::read(&mut netlink)?;
-    let members = Vec::from_iter(nodes.iter().copied().chain(witness));
-    let mut finding = None;
+    let mut first = None;
     // All nodes must take the same network for the first.
-    let own_addresses = virtual_ips.iter().flat_map(|virtual_ip| {
-        machine
-            .addresses
-            .iter()
-            .filter(move |it| nodes.contains(&it.addr) && it.network_contains(*virtual_ip))
+    let own_addresses = asked.virtual_ips.iter().flat_map(|virtual_ip| {
+        let all = machine.addresses.iter();
+        all.filter(move |it| asked.nodes.contains(&it.addr) && it.network_contains(*virtual_ip))
     });
     for own in own_addresses {
         let nic = machine.interfaces.iter().find(|it| it.index == own.index && it.resolves);
@@ -88,54 +76,24 @@ pub(super) fn probe(
         let is_other = |host: &IpAddr| {
             own.network_contains(*host) && machine.addresses.iter().all(|it| it.addr != *host)
         };
-        let mut hosts = Vec::from_iter(members.iter().copied().filter(is_other));
         // Without a member, silence could mean that the clients are switched off.
-        let Some(&member) = hosts.first() else { continue };
+        if !asked.nodes.iter().chain(&asked.witness).any(is_other) {
+            continue;
+        }
+        let partner = asked.partner.iter().copied().find(is_other);
         let mut networks = NETWORKS.lock().unwrap_or_else(PoisonError::into_inner);
-        let network = networks.entry(own_ip).or_default();
+        let network = networks.entry((own_ip, partner)).or_default();
         let repliers = match network.last {
             Some((at, repliers)) if at.elapsed() < SHARED_PERIOD => repliers,
-            last => {
-                let listed = interface::neighbours(&mut netlink)?;
-                let listed = listed.iter().filter(|it| is_other(&it.addr));
-                let mut listed = BTreeMap::from_iter(listed.map(|it| (it.addr, it.mac)));
-                network.learn(nodes, witness, &mut listed);
-                let mut others = BTreeSet::from_iter(interface::gateways(&mut netlink)?);
-                others.retain(is_other);
-                others.extend(network.known.keys());
-                // A node that has had no clients yet may know no host, and must search for one.
-                let was_silent = last.is_some_and(|(_, it)| it.is_empty());
-                if others.is_empty()
-                    && (was_silent || network.position % SEARCH_CYCLE < SEARCH_LENGTH)
-                {
-                    others.extend(nearby(own_ip).filter(is_other));
-                }
-                others.retain(|it| !members.contains(it) && !virtual_ips.contains(it));
-                hosts.extend(others);
-                let named = third_hosts.iter().copied().map(IpAddr::V4).chain(witness);
-                let first = BTreeSet::from_iter(named.filter(is_other).chain([member]));
-                let repliers = match nic.running {
-                    true => network.ask(nic, own_ip, &first, &hosts)?,
-                    false => Repliers::default(),
-                };
-                if repliers.has_member() {
-                    if was_silent {
-                        refresh_neighbours(nic, own_ip, listed.keys())?;
-                    }
-                    network.known = listed;
-                }
-                network.last = Some((Instant::now(), repliers));
-                repliers
-            }
+            _ => network.probe(&mut netlink, (nic, own_ip), asked, &is_other)?,
         };
-        if repliers.is_empty() {
-            return Ok(Finding::Down(format!("no host replies on {}", nic.name)));
+        if repliers.extent() == ReachExtent::Nobody {
+            return Ok(Finding::Repliers(repliers));
         }
-        finding.get_or_insert(repliers.third_host.map_or(Finding::Up, Finding::Replier));
+        first.get_or_insert(repliers);
     }
-    Ok(finding.unwrap_or_else(|| {
-        Finding::Unable("no other member is on the clients' network".to_owned())
-    }))
+    let unable = || Finding::Unable("no other member is on the clients' network".to_owned());
+    Ok(first.map_or_else(unable, Finding::Repliers))
 }
 
 /// Returns the addresses that differ from `own_ip` only in the last byte.
@@ -170,17 +128,52 @@ fn request<'a>(
 }
 
 impl ProbedNetwork {
-    /// Notes the kernel's neighbours, and removes the members from them.
-    fn learn(
+    /// `is_other` tells the addresses of other machines on this network.
+    fn probe(
         &mut self,
-        nodes: &[IpAddr],
-        witness: Option<IpAddr>,
-        listed: &mut BTreeMap<IpAddr, [u8; 6]>,
-    ) {
-        self.witness = witness;
+        netlink: &mut Netlink,
+        (nic, own_ip): (&Interface, Ipv4Addr),
+        asked: &AskedHosts,
+        is_other: &dyn Fn(&IpAddr) -> bool,
+    ) -> io::Result<Repliers> {
+        let listed = interface::neighbours(netlink)?;
+        let listed = listed.iter().filter(|it| is_other(&it.addr));
+        let mut listed = BTreeMap::from_iter(listed.map(|it| (it.addr, it.mac)));
+        self.learn(asked, &mut listed);
+        let gateways = Vec::from_iter(interface::gateways(netlink)?.into_iter().filter(is_other));
+        let mut others = BTreeSet::from_iter(gateways.iter().chain(self.known.keys()).copied());
+        // A node that has had no clients yet may know no host, and must search for one.
+        let was_silent = self.last.is_some_and(|(_, it)| it.extent() == ReachExtent::Nobody);
+        if others.is_empty() && (was_silent || self.position % SEARCH_CYCLE < SEARCH_LENGTH) {
+            others.extend(nearby(own_ip).filter(is_other));
+        }
+        others.extend(asked.nodes.iter().copied().filter(is_other));
+        others.retain(|it| !asked.virtual_ips.contains(it));
+        let partner = asked.partner.iter().copied().find(is_other);
+        let node = partner.or_else(|| asked.nodes.iter().copied().find(is_other));
+        let named = asked.third_hosts.iter().copied().map(IpAddr::V4);
+        let requests = ProbeRequests {
+            first: named.chain(asked.witness).chain(node).filter(is_other).collect(),
+            others: Vec::from_iter(others),
+            partner,
+            witness: asked.witness.filter(|it| !gateways.contains(it)),
+        };
+        let repliers = self.ask(nic, own_ip, &requests)?;
+        if repliers.has_node || repliers.has_witness {
+            if was_silent {
+                refresh_neighbours(nic, own_ip, listed.keys())?;
+            }
+            self.known = listed;
+        }
+        self.last = Some((Instant::now(), repliers));
+        Ok(repliers)
+    }
+
+    /// Notes the kernel's neighbours, and removes the members from them.
+    fn learn(&mut self, asked: &AskedHosts, listed: &mut BTreeMap<IpAddr, [u8; 6]>) {
         let of_node = |it: &IpAddr| *listed.get(it).or(self.nodes.get(it)).unwrap_or(&[0; 6]);
-        self.nodes = nodes.iter().map(|it| (*it, of_node(it))).collect();
-        listed.retain(|host, mac| Some(*host) != witness && !self.is_node(*host, *mac));
+        self.nodes = asked.nodes.iter().map(|it| (*it, of_node(it))).collect();
+        listed.retain(|host, mac| Some(*host) != asked.witness && !self.is_node(*host, *mac));
         self.known.retain(|host, _| listed.contains_key(host));
         for (host, mac) in listed {
             self.known.entry(*host).or_insert(*mac);
@@ -191,42 +184,49 @@ impl ProbedNetwork {
         self.nodes.iter().any(|(node, known)| *node == host || *known == mac)
     }
 
-    /// Asks the hosts `first`, and then a few of `all` unless a third host has replied. Without
-    /// such a reply, the next probe asks the following hosts.
+    /// Unless a third host replies, the next probe asks the following hosts.
     fn ask(
         &mut self,
         nic: &Interface,
         own_ip: Ipv4Addr,
-        first: &BTreeSet<IpAddr>,
-        all: &[IpAddr],
+        requests: &ProbeRequests,
     ) -> io::Result<Repliers> {
+        let ProbeRequests { first, others, partner, witness } = requests;
+        let mut repliers = Repliers { lacks_partner: partner.is_some(), ..Repliers::default() };
+        if !nic.running {
+            return Ok(repliers);
+        }
         let mac = nic.mac.ok_or(io::ErrorKind::Unsupported)?;
         let socket = PacketSocket::open(nic.index, ETHERTYPE_ARP)?;
-        let next = all.iter().cycle().skip(self.position % all.len());
-        // A member is asked twice, so that one lost frame is no silence.
-        let next = BTreeSet::from_iter(next.take(HOSTS_MAX).chain(all.first()).copied());
-        let mut repliers = Repliers::default();
+        let next = others.iter().cycle().skip(self.position % others.len().max(1));
+        // The first hosts are asked twice, so that one lost frame is no silence.
+        let next = BTreeSet::from_iter(next.take(HOSTS_MAX).chain(first).copied());
+        let is_enough = |it: Repliers| it.third_host.is_some() && !it.lacks_partner;
         for hosts in [first, &next] {
             request(&socket, (mac, own_ip), hosts.iter());
             let (end, mut buffer) = (Instant::now() + REPLY_LIMIT, [0; 64]);
             // The second limit ends a flood, in which a frame is always waiting.
-            while !(repliers.has_member() && repliers.third_host.is_some())
+            while !(is_enough(repliers) && repliers.has_node)
                 && let Some(frame) = socket.receive(&mut buffer, end)?
                 && Instant::now() < end + SHARED_PERIOD
             {
                 let Some((host, sender)) = arp::replier_to(frame, mac) else { continue };
                 if self.is_node(host.into(), sender) {
                     repliers.has_node = true;
+                    repliers.lacks_partner &= *partner != Some(host.into());
+                } else if *witness == Some(host.into()) {
+                    repliers.has_witness = true;
                 } else if self.known.get(&host.into()).is_none_or(|known| *known == sender) {
-                    repliers.has_witness |= self.witness == Some(host.into());
                     repliers.third_host.get_or_insert(host);
                 }
             }
-            if repliers.third_host.is_some() {
-                return Ok(repliers);
+            if is_enough(repliers) {
+                break;
             }
         }
-        self.position = self.position.wrapping_add(HOSTS_MAX);
+        if repliers.third_host.is_none() {
+            self.position = self.position.wrapping_add(HOSTS_MAX);
+        }
         Ok(repliers)
     }
 }
@@ -267,10 +267,11 @@ mod tests {
         Heartbeat,
         /// It is the gateway, but also another address of the peer.
         GatewayOnPeer,
+        Witness,
     }
 
     /// Returns what a node whose only fellow member is silent finds within five probes.
-    fn finding(network: u8, host: u8, clue: Clue) -> Finding {
+    fn finding(network: u8, host: u8, clue: Clue) -> Option<Repliers> {
         namespace::unshare(UnshareFlags::NEWNET).expect("root may create a network");
         let [own, peer, vip, host] = [1, 2, 100, host].map(|it| Ipv4Addr::new(10, 0, network, it));
         let route = if matches!(clue, Clue::Gateway | Clue::GatewayOnPeer) {
@@ -296,14 +297,21 @@ mod tests {
                     play_host(&socket, host);
                 }
             });
-            let named = Vec::from_iter((clue == Clue::Heartbeat).then_some(host));
-            let findings = (0..5).map(|_| {
-                NETWORKS.lock().expect("no probe panics").entry(own).or_default().last = None;
-                probe(&[vip.into()], &[own.into(), peer.into()], None, &named)
+            let asked = AskedHosts {
+                virtual_ips: vec![vip.into()],
+                nodes: vec![own.into(), peer.into()],
+                partner: vec![peer.into()],
+                witness: (clue == Clue::Witness).then_some(host.into()),
+                third_hosts: Vec::from_iter((clue == Clue::Heartbeat).then_some(host)),
+            };
+            let found = (0..5).find_map(|_| {
+                let key = (own, Some(peer.into()));
+                NETWORKS.lock().expect("no probe panics").entry(key).or_default().last = None;
+                let Ok(Finding::Repliers(found)) = probe(&asked) else { return None };
+                (found.extent() > ReachExtent::Nobody).then_some(found)
             });
-            let found = findings.flatten().find(|it| !matches!(it, Finding::Down(_)));
             is_over.store(true, Ordering::Relaxed);
-            found.unwrap_or(Finding::Down(String::new()))
+            found
         })
     }
 
@@ -315,16 +323,25 @@ mod tests {
             [(1, 250, Clue::Gateway), (2, 250, Clue::Heartbeat), (3, 15, Clue::None)]
         {
             let found = namespace::on_own_thread(move || finding(network, host, clue));
-            assert_eq!(found, Finding::Replier(Ipv4Addr::new(10, 0, network, host)));
+            let third_host = Some(Ipv4Addr::new(10, 0, network, host));
+            assert_eq!(
+                found,
+                Some(Repliers { third_host, lacks_partner: true, ..Repliers::default() })
+            );
         }
         let of_virtual_ip = namespace::on_own_thread(|| finding(4, 100, Clue::None));
-        assert_eq!(of_virtual_ip, Finding::Down(String::new()));
+        assert_eq!(of_virtual_ip, None);
     }
 
     #[test]
-    fn a_node_is_no_third_host_under_another_address() {
+    fn a_member_is_no_third_host_even_under_another_address() {
         need::root();
         need::programs(&["ip"]);
-        assert_eq!(namespace::on_own_thread(|| finding(5, 250, Clue::GatewayOnPeer)), Finding::Up);
+        for (network, clue, extent) in
+            [(5, Clue::GatewayOnPeer, ReachExtent::Nodes), (6, Clue::Witness, ReachExtent::Witness)]
+        {
+            let found = namespace::on_own_thread(move || finding(network, 250, clue));
+            assert_eq!(found.map(Repliers::extent), Some(extent));
+        }
     }
 }

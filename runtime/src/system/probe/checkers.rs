@@ -123,10 +123,7 @@ impl<P: SystemProbes> Probes<P> {
             }
             Probe::Service { name } => on_a_thread(move || P::service(&name)).await,
             Probe::Interface { local_addr } => on_a_thread(move || P::link_of(local_addr)).await,
-            Probe::ClientNetwork { virtual_ips, nodes, witness, third_hosts } => {
-                on_a_thread(move || P::client_network(&virtual_ips, &nodes, witness, &third_hosts))
-                    .await
-            }
+            Probe::ClientNetwork(asked) => on_a_thread(move || P::client_network(&asked)).await,
             Probe::Address { addr, exclusive } => match first_address(&addr).await {
                 Ok(addr) if exclusive => on_a_thread(move || P::held(addr)).await,
                 Ok(addr) => on_a_thread(move || P::is_set(addr)).await,
