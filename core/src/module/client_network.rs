@@ -125,9 +125,13 @@ impl ClientNetworkProbes {
     pub(super) fn completed(&mut self, now: Instant, outcome: &Outcome) -> Option<Repliers> {
         self.next = Some(now + PERIOD);
         let Outcome::Probed(Finding::Repliers(repliers)) = *outcome else { return None };
+        if !self.has_one_network {
+            return Some(repliers);
+        }
         // With one network, the heartbeats themselves reveal a lost node.
-        let lacks_node = repliers.lacks_partner || repliers.extent() == ReachExtent::Nobody;
-        (!(self.has_one_network && lacks_node)).then_some(repliers)
+        let has_all_nodes = repliers.has_node && !repliers.lacks_partner;
+        (has_all_nodes || repliers.third_host.is_some())
+            .then_some(Repliers { lacks_partner: false, ..repliers })
     }
 }
 
@@ -162,6 +166,11 @@ pub(super) struct ReachComparison {
     silences: u32,
     cut: Option<CurrentCut>,
     recent_cuts: Option<RecentCuts>,
+    /// What another node reached during a lasting cut, until this node reaches as much. The cut has
+    /// not ended just because that node or its third hosts are gone.
+    lacked: Option<ReachExtent>,
+    /// Whether this node has ever reached as much as another.
+    has_kept_up: bool,
     /// From when on a node that reaches less than this one counts as cut off.
     other_is_cut_off_at: Option<Instant>,
 }
@@ -171,6 +180,7 @@ impl ReachComparison {
         let third_host = repliers.and_then(|it| it.third_host).or(self.own.third_host);
         self.own = ClientReach { extent: repliers.map(Repliers::extent), third_host };
         self.lacks_partner = repliers.is_some_and(|it| it.lacks_partner);
+        self.lacked.take_if(|lacked| self.own.extent >= Some(*lacked));
         let is_silent = self.own.extent == Some(ReachExtent::Nobody);
         self.silences = if is_silent { self.silences.saturating_add(1) } else { 0 };
         if let Some(cut) = &mut self.cut {
@@ -181,6 +191,7 @@ impl ReachComparison {
     pub(super) fn silence(&self) -> Option<ClientSilence> {
         let is_silent = self.silences >= SILENCES_MIN;
         match self.cut {
+            _ if self.lacked.is_some() => Some(ClientSilence::ThisNode),
             None => is_silent.then_some(ClientSilence::AllNodes),
             Some(cut) => (cut.rival > self.own.extent && (is_silent || cut.probes >= SILENCES_MIN))
                 .then_some(ClientSilence::ThisNode),
@@ -197,6 +208,7 @@ impl ReachComparison {
     pub(super) fn handicap(&self) -> String {
         let text = match self.cut {
             Some(cut) if cut.rival > self.own.extent => return ClientSilence::ThisNode.problem(),
+            _ if self.lacked.is_some() => return ClientSilence::ThisNode.problem(),
             _ if self.is_unsteady() => {
                 "this node keeps losing the network of the virtual IP, although another node does \
                  not; check the cable, the network interface and its switch port"
@@ -233,8 +245,12 @@ impl ReachComparison {
             .filter(|_| !mutant::active(Mutant::ClientNetworkIgnored));
         if let Some(ClientReach { extent: rival, .. }) = rival {
             self.cut.get_or_insert(CurrentCut { since: now, probes: 0, rival }).rival = rival;
+            if rival > self.own.extent && self.is_cut_off(now) {
+                self.lacked = rival;
+            }
             return;
         }
+        self.has_kept_up |= self.own.is_heard() && best.is_some_and(|it| it.is_heard());
         if let Some(CurrentCut { since, rival, .. }) = self.cut.take() {
             let earlier = self.recent_cuts.map(|it| it.total);
             let total = earlier.unwrap_or_default() + (now - since);
@@ -260,6 +276,13 @@ impl ReachComparison {
     }
 
     pub(super) fn is_cut_off(&self, now: Instant) -> bool {
-        self.cut.is_some_and(|it| now >= it.since + LASTING) || self.is_unsteady()
+        let is_sure =
+            |it: CurrentCut| now >= it.since + LASTING || it.probes > 0 && !self.has_kept_up;
+        self.cut.is_some_and(is_sure) || self.is_unsteady()
+    }
+
+    /// Returns whether nothing shows that the last lasting cut has ended.
+    pub(super) const fn may_be_cut_off(&self) -> bool {
+        self.lacked.is_some()
     }
 }

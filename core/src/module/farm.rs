@@ -339,8 +339,14 @@ impl FarmModule {
             return;
         }
         self.compare_client_reach(now);
-        let cut_off =
-            self.clients.is_cut_off(now).then(|| WaitReason::Address(self.clients.handicap()));
+        let stays_out = self.clients.may_be_cut_off()
+            && matches!(self.mode, FarmMode::Waiting(_))
+            && self
+                .roster
+                .counted()
+                .any(|(_, it)| it.ready && !self.clients.own.exceeds(it.clients));
+        let cut_off = (stays_out || self.clients.is_cut_off(now))
+            .then(|| WaitReason::Address(self.clients.handicap()));
         let wait_reason = self.runner.held.clone().or_else(|| self.conflict()).or(cut_off);
         match (&self.mode, wait_reason) {
             (FarmMode::Waiting(WaitReason::Address(_)), _) if self.evaluate_at.is_some() => {}

@@ -205,6 +205,7 @@ impl ProbedNetwork {
         for hosts in [first, &next] {
             request(&socket, (mac, own_ip), hosts.iter());
             let (end, mut buffer) = (Instant::now() + REPLY_LIMIT, [0; 64]);
+            let mut challenged = BTreeSet::new();
             // The second limit ends a flood, in which a frame is always waiting.
             while !(is_enough(repliers) && repliers.has_node)
                 && let Some(frame) = socket.receive(&mut buffer, end)?
@@ -217,7 +218,14 @@ impl ProbedNetwork {
                 } else if *witness == Some(host.into()) {
                     repliers.has_witness = true;
                 } else if self.known.get(&host.into()).is_none_or(|known| *known == sender) {
-                    repliers.third_host.get_or_insert(host);
+                    if !challenged.insert(host) {
+                        repliers.third_host.get_or_insert(host);
+                    } else if repliers.third_host.is_none() {
+                        // A switch may pass broadcasts, and lose the frames for single hosts.
+                        let mut frame = arp::request(mac, own_ip, host);
+                        frame[..sender.len()].copy_from_slice(&sender);
+                        let _ = socket.send(&frame);
+                    }
                 }
             }
             if is_enough(repliers) {
@@ -247,10 +255,10 @@ mod tests {
     const FAR_MAC: [u8; 6] = [2, 0, 0, 0, 0, 9];
 
     /// Replies to the requests for `ip`, for a moment.
-    fn play_host(socket: &PacketSocket, ip: Ipv4Addr) {
+    fn play_host(socket: &PacketSocket, ip: Ipv4Addr, clue: Clue) {
         let (end, mut buffer) = (Instant::now() + Duration::from_millis(20), [0; 64]);
         while let Some(frame) = socket.receive(&mut buffer, end).expect("the socket works") {
-            if frame[38..42] == ip.octets() {
+            if frame[38..42] == ip.octets() && (clue != Clue::DeafGateway || frame[0] == 0xff) {
                 let mut reply = arp::request(FAR_MAC, ip, ip);
                 reply[21] = 2;
                 reply[32..42].copy_from_slice(&frame[22..32]);
@@ -268,13 +276,15 @@ mod tests {
         /// It is the gateway, but also another address of the peer.
         GatewayOnPeer,
         Witness,
+        /// It is the gateway, but receives only broadcasts.
+        DeafGateway,
     }
 
     /// Returns what a node whose only fellow member is silent finds within five probes.
     fn finding(network: u8, host: u8, clue: Clue) -> Option<Repliers> {
         namespace::unshare(UnshareFlags::NEWNET).expect("root may create a network");
         let [own, peer, vip, host] = [1, 2, 100, host].map(|it| Ipv4Addr::new(10, 0, network, it));
-        let route = if matches!(clue, Clue::Gateway | Clue::GatewayOnPeer) {
+        let route = if matches!(clue, Clue::Gateway | Clue::GatewayOnPeer | Clue::DeafGateway) {
             format!("ip route add default via {host}")
         } else {
             ":".into()
@@ -294,7 +304,7 @@ mod tests {
         std::thread::scope(|scope| {
             scope.spawn(|| {
                 while !is_over.load(Ordering::Relaxed) {
-                    play_host(&socket, host);
+                    play_host(&socket, host, clue);
                 }
             });
             let asked = AskedHosts {
@@ -331,6 +341,7 @@ mod tests {
         }
         let of_virtual_ip = namespace::on_own_thread(|| finding(4, 100, Clue::None));
         assert_eq!(of_virtual_ip, None);
+        assert_eq!(namespace::on_own_thread(|| finding(7, 250, Clue::DeafGateway)), None);
     }
 
     #[test]
