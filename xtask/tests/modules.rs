@@ -3,6 +3,8 @@
 
 #[path = "modules/clients.rs"]
 mod clients;
+#[path = "modules/postgresql.rs"]
+mod postgresql;
 #[path = "modules/settings.rs"]
 mod settings;
 
