@@ -13,7 +13,6 @@
 
 # The checksum of the settings that this node has last published.
 TLS_SEEN=$CARRY_NOTES/tls
-TLS_FORMER_MAX=32
 
 # Prints the value of the setting $2 in the settings $1.
 tls_value() {
@@ -66,21 +65,15 @@ publish_tls() {
 publish_tls_settings() {
     open_copies
     serves_tls "$1" || [ -f "$COPIES/tls" ] || return 0
-    set -- "$1" "$(checksum "$1")" "$(cat "$TLS_SEEN" 2>/dev/null)"
-    tls_copy=$(say "$1" && { grep -s '^former ' "$COPIES/tls"; say "former ${3:-$2}"; } |
-        grep -vx "former $2" | tail -n $TLS_FORMER_MAX)
-    [ "$tls_copy" = "$(cat "$COPIES/tls" 2>/dev/null)" ] ||
-        say "$tls_copy" | write_copy tls || return
-    [ "$2" = "$3" ] || say "$2" | write_durably "$TLS_SEEN"
+    publish_settings tls "$1" "$(checksum "$1")"
 }
 
 # Prints the settings that a start would use in place of this node's settings $1. A value must not
 # be able to end its quotes in a settings file.
 tls_at_start() {
-    served=$(grep -sv '^former ' "$COPIES/tls")
+    served=$(published_settings tls)
     if serves_tls "$served" && ! say "$served" | grep -q "[\"'\\[:cntrl:]]" && {
-        ! serves_tls "$1" || { grep -qx "former $(checksum "$1")" "$COPIES/tls" &&
-            [ "$(checksum "$served")" != "$(cat "$TLS_SEEN" 2>/dev/null)" ]; }
+        ! serves_tls "$1" || has_replaced tls "$(checksum "$served")" "$(checksum "$1")"
     }; then
         say "$served"
     else

@@ -87,13 +87,105 @@ carry() {
     with_servers_copies "$@"
 }
 
+# Prints the lines of the settings that say who may log in. An ACL file excludes lines for users.
+logins() {
+    setting requirepass | sed -n 's/^./requirepass &/p'
+    say "$SETTINGS" | sed -n 's/^user /user /Ip'
+    [ -z "$(setting aclfile)" ] || say aclfile
+}
+
+# Prints the SHA-256 of each password of the default user in the logins $1. A line "user default"
+# overrides requirepass.
+password_hashes() (
+    user=$(say "$1" | grep '^user default ' | tail -n 1)
+    [ -n "$user" ] || user=$(say "$1" | tr -d "\"'" | sed -n 's/^requirepass />/p')
+    say "$user" | sed 's/ \([>#]\)/\n\1/g' | while read -r word; do
+        [ "${user%% *}" != user ] || word=${word%% *}
+        case $word in
+            '#'*) say "${word#?}" ;;
+            '>'*) printf %s "${word#?}" | sha256sum | cut -d ' ' -f 1 ;;
+        esac
+    done | sort -u
+)
+
+# Prints what password_hashes leaves out of the logins $1, but not what CONFIG REWRITE adds anyway.
+user_rules() {
+    say "$1" | sed -E '/^(requirepass |$)/d
+        /^user default /s/ ([>#][^ ]*|nopass|sanitize-payload)//g
+        /^user default on ~\* (&\* )?\+@all$/d' | LC_ALL=C sort
+}
+
+logins_checksum() {
+    checksum "$(password_hashes "$1" && user_rules "$1")"
+}
+
+# Succeeds if a server can start with the logins $1. It notices an unknown command only just before
+# it loads its data, so a damaged snapshot makes it exit.
+logins_are_valid() {
+    # shellcheck disable=SC2016 # for the inner shell
+    say "$1" | grep -vx aclfile | as_application sh -c 'folder=$(mktemp -d) || exit
+        echo not a snapshot >"$folder/dump.rdb"
+        timeout -k 1 "$1" "$0" - --port 0 --unixsocket "$folder/socket" --dir "$folder"
+        rm -rf -- "$folder"' "$SERVER" "$ANSWER_LIMIT_S" 2>&1 | grep 'Wrong signature' >/dev/null
+}
+
+publish_logins() (
+    mkdir -p -- "$CARRY_NOTES" && umask 077 || exit
+    lines=$(logins)
+    # A package update may have reset the file.
+    [ -s "$REDIS_CONF" ] && { [ -n "$lines" ] || [ -z "$(accepted requirepass)" ]; } || exit 0
+    open_copies
+    sum=$(logins_checksum "$lines")
+    if [ "$lines" != "$(published_settings logins)" ]; then
+        logins_are_valid "$lines" || exit 0
+    elif [ -f "$COPIES/logins" ] && [ "$sum" = "$(cat "$CARRY_NOTES/logins" 2>/dev/null)" ]; then
+        exit 0
+    fi
+    publish_settings logins "$lines" "$sum"
+)
+
+# Prints the logins that a start would use: the primary's, if they have replaced this node's. The
+# command line would override them.
+logins_at_start() (
+    lines=$(logins) served=$(published_settings logins)
+    if has_replaced logins "$(logins_checksum "$served")" "$(logins_checksum "$lines")" &&
+        [ "$(say "$served" | grep -x aclfile)" = "$(say "$lines" | grep -x aclfile)" ] &&
+        ! server_commands | grep -qiE ' --(requirepass|user) '; then
+        lines=$served
+    fi
+    say "$lines"
+)
+
+# Changes each file in one step, because half of the logins would count as this node's edit.
+adopt_logins() (
+    LINES_WANTED=$(logins_at_start)
+    [ "$LINES_WANTED" != "$(logins)" ] || exit 0
+    LINES_WANTED=$(say "$LINES_WANTED" | grep -E '^(requirepass|user) ')
+    export LINES_WANTED
+    with_includes "$REDIS_CONF" 8 | while IFS= read -r file; do
+        # shellcheck disable=SC2016 # for awk
+        rewrite_file "$file" '
+            BEGIN { if (changed = ENVIRON["LINES_WANTED"] != "") print ENVIRON["LINES_WANTED"] }
+            tolower($1) ~ /^(requirepass|user)$/ { printf "# Replaced by Havre: "; changed = 1 }
+            { print }
+            END { exit !changed }' </dev/null
+        LINES_WANTED=
+    done
+    say "warning: this node now has the users with which the application has last served"
+)
+
 adopt_client_files() {
+    adopt_logins
+    look_at_server
+    # An edit before the first check must also count as a replacement of these logins.
+    [ "$(logins)" != "$(published_settings logins)" ] || publish_logins
     adopt_tls
     user_sets | adopt_sets
 }
 
 publish_client_files() {
     publish_tls "$(with_includes "$REDIS_CONF" 8)"
+    publish_logins
     sets=$(user_sets)
     [ -n "$sets" ] || return 0
     open_copies

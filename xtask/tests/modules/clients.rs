@@ -276,3 +276,75 @@ fn mariadb_gets_its_durability_back_although_root_has_a_password() {
     assert_eq!([check("a", "checker-login"), check("b", "checker-login")], ["", "restored"]);
     assert!(pair.0.read("b/etc/my.cnf").contains("init_file"));
 }
+
+#[test]
+fn redis_takes_the_users_in_the_last_primarys_settings() {
+    havre_harness::need::programs(&["redis-server"]);
+    let set_up = r#"as_user 'printf "%s\n" "dir $TOP/data" "requirepass first" >"$REDIS_CONF"'
+        services 'look_at_server; note_settings'"#;
+    let pair = ClientPair::new("redis", &[], set_up);
+    let edit = |node, script: &str| {
+        pair.run(node, &format!(r#"sed -i '{script}' "$REDIS_CONF"; services while_running"#))
+    };
+    let start = |node| {
+        pair.run(node, r#"services before_attempts; grep -E '^(user|req)' "$REDIS_CONF" | sort"#)
+    };
+    let verdict = |node| {
+        let check = r#"sed '/confcheck.sh/a server_commands() { echo "/usr/bin/redis-server "; }' \
+            "$0" >script; sh -c '. ./script' "$0" repeated | grep '^same: checksum'"#;
+        pair.run(node, check)
+    };
+    edit("a", r#"s/first/"first"/"#);
+    edit("a", "$a user app on >secret +get\\nuser old on nopass");
+    assert_eq!(verdict("a"), verdict("b"), "a failover would keep the users");
+    edit("a", "$a user typo on +gett");
+    assert_eq!(start("b"), r#"requirepass "first" user app on >secret +get user old on nopass"#);
+
+    edit("a", "/typo/d");
+    edit("b", "/^user old/d; s/^requirepass.*/requirepass second/");
+    assert_eq!([start("b"), start("a")], ["requirepass second user app on >secret +get"; 2]);
+    edit("a", "/^user/d");
+    assert_eq!(start("b"), "requirepass second");
+    edit("a", "/^requirepass/d");
+    assert_eq!(start("b"), "requirepass second", "a package update may have reset the file");
+
+    pair.run("b", r#"echo 'user own on >secret' >>"$REDIS_CONF""#);
+    edit("a", "$a requirepass second\\nuser other on >secret");
+    assert_ne!(verdict("a"), verdict("b"));
+    assert!(!verdict("b").contains("secret"));
+    assert_eq!(start("b"), "requirepass second user own on >secret");
+}
+
+#[test]
+fn mariadb_compares_what_opens_its_data_and_copies_no_key() {
+    havre_harness::need::programs(&["mariadbd"]);
+    let set_up = r#"install -d -o nobody data/mysql
+        printf '[mysqld]\nuser = nobody\ndatadir = %s\n' "$TOP/data" >etc/my.cnf
+        "$BIN/postconfig""#;
+    let pair = ClientPair::new("mariadb", &[("mariadb", "")], set_up);
+    let check = r#"SERVICES=mariadb "$BIN/confcheck" repeated | grep -E '^(same|error)'"#;
+    let verdict = |node| pair.run(node, check);
+    for change in [
+        "echo plugin_load_add = file_key_management >>etc/my.cnf",
+        "echo plugin-load = ha_rocksdb >>etc/my.cnf",
+        "echo innodb_encrypt_log = ON >>etc/my.cnf",
+        "echo innodb_page_size = 8k >>etc/my.cnf",
+        "echo lower_case_table_names = 1 >>etc/my.cnf",
+        r#"echo secret >etc/key; echo "file_key_management_filename=$TOP/etc/key" >>etc/my.cnf"#,
+        "echo next secret >>etc/key",
+        "echo file_key_management_filekey = secret >>etc/my.cnf",
+        r#"echo secret >etc/pw; echo "file_key_management_filekey=FILE:$TOP/etc/pw" >>etc/my.cnf"#,
+        "echo other secret >etc/pw",
+    ] {
+        pair.run("a", change);
+        assert_ne!(verdict("a"), verdict("b"), "{change}");
+        pair.run("b", change);
+        assert_eq!(verdict("a"), verdict("b"), "{change}");
+    }
+    assert!(!verdict("a").contains("secret") && !verdict("a").contains("cannot read"));
+    assert_eq!(pair.run("a", "services while_running; grep -rl secret data"), "");
+    pair.run("b", "chmod 600 etc/key; rm etc/pw");
+    for file in ["key", "pw"] {
+        assert!(verdict("b").contains(&format!("cannot read the key file etc/{file}")));
+    }
+}
