@@ -251,7 +251,11 @@ impl ReachComparison {
             return;
         }
         self.has_kept_up |= self.own.is_heard() && best.is_some_and(|it| it.is_heard());
-        if let Some(CurrentCut { since, rival, .. }) = self.cut.take() {
+        // The death of the other node also looks like a short cut, but ends without a recovery.
+        if let Some(CurrentCut { since, rival, .. }) = self.cut.take()
+            && !self.lacks_partner
+            && self.own.extent >= rival
+        {
             let earlier = self.recent_cuts.map(|it| it.total);
             let total = earlier.unwrap_or_default() + (now - since);
             let are_grave = earlier.is_some() && total >= LASTING;
