@@ -17,9 +17,12 @@ fn postgresql_starts_on_data_that_need_raised_settings_and_keeps_its_commits_dur
         ask() { "$PGBIN/psql" -XAt -h "$PGDATA" -U postgres -c "$1"; }
         chown postgres data; runuser -u postgres -- "$PGBIN/initdb" -N -A trust "$PGDATA"
         cp data/postgresql.conf usual
-        printf '%s\n' wal_level=logical max_prepared_transactions=3 >>data/postgresql.conf
+        printf '%s\n' wal_level=logical max_prepared_transactions=3 \
+            max_replication_slots=30 >>data/postgresql.conf
         "$bin/start_prim"
         ask "select pg_create_logical_replication_slot('changes', 'pgoutput')"
+        ask "select pg_replication_origin_advance(n::text, '0/1'), n from
+            (select n, pg_replication_origin_create(n::text) from generate_series(1, 12) n) made"
         ask "begin; create table t(); prepare transaction 'open'"
         ask 'alter database postgres set synchronous_commit = off'
         ask 'alter role postgres set synchronous_commit = false'
