@@ -7,12 +7,13 @@ use super::CheckedNode;
 #[test]
 fn postgresql_starts_on_data_that_need_raised_settings_and_keeps_its_commits_durable() {
     havre_harness::need::root();
-    havre_harness::need::programs(&["psql", "pg_config", "unshare", "setpriv"]);
+    havre_harness::need::programs(&["psql", "runuser", "unshare", "setpriv"]);
     let node = CheckedNode::new(&[]);
     fs::set_permissions(node.path(""), fs::Permissions::from_mode(0o755)).expect("it is ours");
     node.write(
         "steps",
-        r#"bin=$1; cd "$SAFEUSERVAR"; PGBIN=$(pg_config --bindir)
+        r#"bin=$1; cd "$SAFEUSERVAR"; PATH=$PATH:/usr/sbin:/sbin
+        for PGBIN in /usr/bin /usr/lib/postgresql/*/bin; do ! [ -x "$PGBIN/initdb" ] || break; done
         export PGBIN PGDATA=$PWD/data PGSOCKETS=$PWD/data PGLOG=$PWD/log
         ask() { "$PGBIN/psql" -XAt -h "$PGDATA" -U postgres -c "$1"; }
         chown postgres data; runuser -u postgres -- "$PGBIN/initdb" -N -A trust "$PGDATA"
