@@ -9,7 +9,7 @@ OWN_PASSWORD=.havre-checker
 AS_DEFAULT=${SAFEUSERVAR:-/run}/checker-is-default-user
 # This file has the fingerprint of the append-only files that were last found intact.
 INTACT=${SAFEUSERVAR:-/run}/log-is-intact
-# This file is as old as this node's last refusal of damaged files.
+# This file exists from this node's last refusal of damaged files until a start or a repair.
 REFUSED=${SAFEUSERVAR:-/run}/log-was-refused
 # These files are among the data. The first has the length up to which the append-only file is known
 # to be on disk, its name, and in a second line its time. The second exists from a refusal of that
@@ -383,13 +383,22 @@ measure_from() {
         LC_ALL=C timeout $SCAN_LIMIT_S awk -v start="$1" "$MEASURE_COMMANDS"
 }
 
-# Fails the start because of the damage $1. The command $2 gives the affected writes up. Nothing is
+# Fails the start because of the damage $1. The command $2 gives the affected writes up. No data are
 # synced, because a sync would outdate the other node's copy, which may be intact.
 refuse_damage() {
     as_owner_of "$DATA/." touch -- "$DATA/$DAMAGED"
-    touch -- "$REFUSED"
+    touch -- "$REFUSED" && in_time sync -- "$REFUSED" "${REFUSED%/*}"
     fail "$1, where writes may have been acknowledged. If the other node's copy is damaged too," \
         "stop the module, and restore a backup${2:+ or give those writes up: $2}"
+}
+
+# A resync skips the damage, because nothing has marked it as dirty. A mark at the refusal could
+# send the damage to the other node, so the repair waits until this node is SECOND (exit code 4).
+repair_refused_copy() {
+    [ -e "$REFUSED" ] && { in_time "$SAFEBIN/havre" state -q; [ $? = 4 ]; } || return 0
+    # A comparison may take longer than a confcheck may.
+    { flock -n "$REFUSED" "$SAFEBIN/havre" verify --repair && rm -f -- "$REFUSED"; } \
+        >/dev/null 2>&1 &
 }
 
 # start_services calls this before anything writes to the replicated directory. If the settings must

@@ -316,6 +316,24 @@ fn redis_refuses_a_damaged_base_without_a_sync_and_replaces_it_with_private_file
     assert_notes("redis", &[REDIS_LOG, steps].join("\n"), expected);
 }
 
+/// The exit code of `havre state -q` is 2 for ALONE, 3 for PRIM and 4 for SECOND.
+#[test]
+fn redis_has_a_refused_copy_repaired_only_while_it_is_the_secondary() {
+    let steps = r#"export SAFEBIN=$TOP; printf '%s\n' '#!/bin/sh' \
+            '[ "$1" != state ] || exit $STATE; echo "$@" >>asked; exit $DIFFERS' >havre
+        chmod +x havre
+        repeat() {
+            : >asked; STATE=$1 DIFFERS=$2 "$BIN/confcheck" repeated 8>&1 >/dev/null | cat
+            note "$1:$(cat asked)"
+        }
+        fill 10 29; check; crash; zeros 512 | spoil 512; start
+        repeat 2 0; repeat 3 0; repeat 4 2; repeat 4 0; repeat 4 0
+        start; cat whole >"$log"; start; repeat 4 0"#;
+    let expected = "refused after byte 419, 2:, 3:, 4:verify --repair, 4:verify --repair, 4:, \
+                    refused after byte 419, 20, 4:";
+    assert_notes("redis", &[REDIS_LOG, steps].join("\n"), expected);
+}
+
 #[test]
 fn redis_has_its_log_synced_by_the_check_that_makes_it_durable_again() {
     let steps = r#"printf '%s\n' '#!/bin/sh' 'echo "$@" >>"$TOP/tmp/synced"' '/bin/sync "$@"' >sync
