@@ -492,9 +492,12 @@ check_log() {
     size=$(stat -L -c %s -- "$log" 2>/dev/null) || refuse_damage "$log is missing" "$remedy"
     if [ "${log%.base.rdb}" != "$log" ] || [ "$(read_log head -c 5 | tr -d '\0')" = REDIS ]; then
         # The tool does not know all that the server writes, so the server has the last word.
-        # Running out of time (124) shows no damage.
+        # Running out of time (124) or memory shows no damage, nor does a server that cannot run.
         read_log "${SERVER%-server}-check-rdb" >/dev/null 2>&1 </dev/null || [ $? = 124 ] ||
-            with_private_server true dir "${log%/*}" dbfilename "${log##*/}" ||
+            with_private_server true dir "${log%/*}" dbfilename "${log##*/}" | awk '
+                /Out Of Memory/ { is_starved = 1 } /Loading RDB/ { loads = 1 }
+                /error (in RDB reading|loading the DB)/ || loads && /BUG REPORT/ { failed = 1 }
+                END { exit failed && !is_starved }' ||
             refuse_damage "$log is damaged in its snapshot"
         [ "${log%.base.rdb}" = "$log" ] || return 0
     fi
@@ -555,7 +558,7 @@ umask_of() {
 }
 
 # Runs the command $1 once a private server has loaded the data. That server has no users, and the
-# settings $2... as pairs of a name and a value.
+# settings $2... as pairs of a name and a value. Prints its log.
 with_private_server() (
     task=$1
     shift
@@ -567,7 +570,7 @@ with_private_server() (
             databases "$(setting databases 16)"
         say "$SETTINGS" | grep -iE '^(loadmodule .|proto-max-bulk-len .|rename-command \S+ .)' |
             grep -viE '^rename-command (bgrewriteaof|info|shutdown) '
-    } | as_owner_of . timeout -k 1 $SCAN_LIMIT_S "$SERVER" - >/dev/null 2>&1 9<&- &
+    } | as_owner_of . timeout -k 1 $SCAN_LIMIT_S "$SERVER" - 2>&1 9<&- &
     private=$!
     tell() { as_owner_of . timeout -k 1 "$ANSWER_LIMIT_S" "$CLIENT" -s "$folder/socket" "$@" 2>&1; }
     shows() {
@@ -588,7 +591,7 @@ rewrite_log() {
     set -- appenddirname "$(setting appenddirname appendonlydir)"
     [ "$2" != appendonlydir ] || set --
     with_private_server await_rewrite dir "$DATA" appendonly yes appendfsync always "$@" \
-        appendfilename "$(setting appendfilename appendonly.aof)"
+        appendfilename "$(setting appendfilename appendonly.aof)" >/dev/null
 }
 
 await_rewrite() {

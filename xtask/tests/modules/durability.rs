@@ -316,6 +316,17 @@ fn redis_refuses_a_damaged_base_without_a_sync_and_replaces_it_with_private_file
     assert_notes("redis", &[REDIS_LOG, steps].join("\n"), expected);
 }
 
+#[test]
+fn redis_starts_on_a_base_that_only_the_tool_rejects_although_no_private_server_can_run() {
+    let steps = r#"fill 10 29; check; crash; ln -s /bin/false redis-check-rdb
+        printf '%s\n' '#!/bin/sh' '[ "$1" != - ] || ulimit -v 9000' \
+            "exec ${COMMAND%% *}"' "$@"' >redis-server
+        chmod +x redis-server; ln -s "$(command -v redis-cli)" .
+        COMMAND="$TOP/redis-server ${COMMAND#* }"; start
+        fill 30 30; crash; chmod 755 tmp; start"#;
+    assert_notes("redis", &[REDIS_LOG, steps].join("\n"), "20, 21");
+}
+
 /// The exit code of `havre state -q` is 2 for ALONE, 3 for PRIM and 4 for SECOND.
 #[test]
 fn redis_has_a_refused_copy_repaired_only_while_it_is_the_secondary() {
