@@ -45,6 +45,7 @@ SETTINGS_READER='
     }
     function is_local(line,    words, i, is_open) {
         if (line == "" || matches(name_of(line), "LOCAL_SETTINGS")) return 1
+        if (line ~ /\/havre-files\//) return 1
         if (name_of(line) !~ /^bind(_address)?$/) return 0
         for (i = split(value_of(line), words, /[ ,]+-?/); i > 0; i--)
             if (words[i] ~ /^([*]|0[.]0[.]0[.]0|::[*]?)$/ ||
@@ -332,6 +333,8 @@ publish_edits() (
         tls_paths "$tls" >"$EDITS_NOTE.tls"
         if ! serves_tls "$tls" || is_usable_tls "$tls"; then
             tls_sets "$tls" | for_sets publish_set && write_edits || exit
+            ! serves_tls "$tls" || [ "$tls" = "$(cat "$COPIES/tls" 2>/dev/null)" ] ||
+                say "$tls" | write_copy tls
         else
             [ -z "$HAS_STARTED" ] || write_edits || exit
         fi

@@ -30,14 +30,52 @@ tls_sets() {
 }
 
 # Fails if the settings $1 name a missing file, or a key of another certificate, as in the middle of
-# a renewal. MariaDB looks for the key in the certificate's file by default.
+# a renewal. MariaDB looks for the key in the certificate's file by default. A module sets
+# HAS_PRIVATE_KEY if its server refuses a key that others can access.
 is_usable_tls() {
     # shellcheck disable=SC2016 # for the inner shell
     tls_paths "$1" | as_application timeout 5 sh -c 'read -r certificate; read -r key
         while read -r file; do [ -z "$file" ] || grep -qs -e "-----END " "$file" || exit; done
         grep -qs "END .*CERTIFICATE" "$certificate" &&
             grep -qs "END .*PRIVATE KEY" "${key:=$certificate}" || exit
+        [ -z "$0" ] || [ -z "$(find -L "$key" -perm /037 -o ! -user root -perm /040)" ] || exit
         command -v openssl >/dev/null && ! grep -q ENCRYPTED "$key" || exit 0
         [ "$(openssl x509 -noout -pubkey -in "$certificate" 2>&1)" = \
-            "$(openssl pkey -pubout -in "$key" 2>&1)" ]'
+            "$(openssl pkey -pubout -in "$key" 2>&1)" ]' "${HAS_PRIVATE_KEY:-}"
+}
+
+# Prints the settings to change, so that the last primary's files stand in for unusable ones, until
+# a start finds those repaired. OpenSSL skips the first line of a copy, so it is used where it lies.
+borrowed_tls() (
+    tls=$(tls_settings) && serves_tls "$tls" && served=$(cat "$COPIES/tls" 2>/dev/null) || exit 0
+    own=$(say "$tls" | while read -r name path; do
+        case $path in */havre-files/*) grep -s "^$name " "$CARRY_NOTES/tls" && continue ;; esac
+        say "$name $path"
+    done)
+    mkdir -p -- "$CARRY_NOTES" && say "$own" | write_durably "$CARRY_NOTES/tls" || exit 0
+    is_usable_tls "$served" || served=$(say "$served" | while read -r name path; do
+        copy=$(say "$path" | tr / %)
+        ! [ -f "$COPIES/$copy" ] || path=$CARRY_HOME/havre-files/$copy
+        say "$name $path"
+    done)
+    pair=$(say "$own" | sed -n 2,3p)
+    is_usable_tls "$pair" || pair=$(say "$served" | sed -n 2,3p)
+    is_usable_tls "$pair" || exit 0
+    { say "$pair"; say "$own" | sed 1,3d | while read -r name path; do
+        [ -z "$path" ] || is_usable_tls "$(say "$pair" && say "$name $path")" ||
+            path=$(tls_value "$served" "$name")
+        [ -z "$path" ] || say "$name $path"
+    done; } | grep -vxF -e "$tls"
+)
+
+# Calls the function $1 with the name and the value of each such setting.
+borrow_tls() {
+    while read -r borrowed lent <&3; do
+        [ -n "$borrowed" ] || continue
+        say "warning: $borrowed is now \"$lent\". The last primary's file stands in for this" \
+            "node's own, until a start finds that usable"
+        "$1" "$borrowed" "$lent"
+    done 3<<END
+$(with_copies borrowed_tls)
+END
 }

@@ -303,6 +303,8 @@ init_sets() {
 adopt_client_files() {
     adopt_edits
     init_sets | adopt_sets
+    look_at_server 2>/dev/null
+    borrow_tls change_setting
 }
 
 publish_client_files() {

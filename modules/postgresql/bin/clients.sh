@@ -14,15 +14,15 @@ done
 # shellcheck disable=SC2034 # for those files
 {
     APPLICATION_USER=$PGOWNER CARRY_HOME=$PGDATA CARRY_DATA=$PGDATA
-    TLS_FILES='ssl_cert_file ssl_key_file ssl_ca_file ssl_crl_file'
-    LIST_SETTINGS='^include' CLOSES_TRIALS=yes
+    TLS_FILES='ssl_cert_file ssl_key_file ssl_ca_file ssl_crl_file ssl_dh_params_file'
+    LIST_SETTINGS='^include' CLOSES_TRIALS=yes HAS_PRIVATE_KEY=yes
     LOCAL_SETTINGS='^(data_directory|port|listen_addresses|fsync|full_page_writes)$|_conninfo$'
     LOCAL_SETTINGS="$LOCAL_SETTINGS|^synchronous_commit$|passphrase|encryption_key|_key_command$"
     LOCAL_SETTINGS="$LOCAL_SETTINGS|[.].*(key|password|secret|token)$"
     REPLICATED_SETTINGS=$PGDATA/postgresql.auto.conf
-    # Without these, a trial could discard WAL or commit times, or end a recovery.
+    # Without these, a trial could discard WAL or commit times, end a recovery, or give TLS up.
     KEPT_SETTINGS='^(include|(hba|ident)_file|wal_(level|keep|log)|archive_|restore_|recovery_)'
-    KEPT_SETTINGS="$KEPT_SETTINGS|^max_(wal_senders|slot|prepared|replication)|^track_commit"
+    KEPT_SETTINGS="$KEPT_SETTINGS|^max_(wal_senders|slot|prepared|replication)|^track_commit|^ssl"
 }
 RULES_FOLDER=${PGCONF:-$PGDATA/postgresql.conf}
 RULES_FOLDER=$(realpath -ms -- "${RULES_FOLDER%/*}/")

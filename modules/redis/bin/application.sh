@@ -16,7 +16,8 @@
 
 # shellcheck disable=SC2034 # for the files above
 {
-    TLS_FILES='tls-cert-file tls-key-file tls-ca-cert-file' PRODUCT_NAMES='redis|valkey'
+    TLS_FILES='tls-cert-file tls-key-file tls-ca-cert-file tls-dh-params-file'
+    PRODUCT_NAMES='redis|valkey'
     LIST_SETTINGS='^(include|user|loadmodule|rename_command|client_output_buffer_limit)$'
     LOCAL_SETTINGS='^(dir|dbfilename|port|replicaof|slaveof|aof_load_truncated|masterauth)$'
     LOCAL_SETTINGS="$LOCAL_SETTINGS|^(no_)?append|^cluster_|_announce_|_pass$|^primaryauth$"
@@ -135,6 +136,7 @@ adopt_client_files() {
     adopt_edits
     look_at_server
     user_sets | adopt_sets
+    borrow_tls change_setting
 }
 
 publish_client_files() {
@@ -260,7 +262,7 @@ shuts_clients_out() {
 }
 
 change_setting() {
-    case $1 in dir | *name | aclfile) set -- "$1" "\"$2\"" ;; esac
+    case $1 in dir | *name | *file) set -- "$1" "\"$2\"" ;; esac
     replace_lines "$1" "$1 $2"
 }
 

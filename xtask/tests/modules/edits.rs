@@ -458,3 +458,49 @@ fn no_fallback_tries_a_harmful_setting_that_the_last_primary_lacked() {
         expect 0 grep -c 'Connecting to MASTER' log"#,
     );
 }
+
+/// Needs `tls FOLDER`, which names the files there, and `served`, which prints the certificate.
+const BROKEN_TLS: &str = r#"certify() {
+        mkdir -p "$1"; chmod 755 "$1"; rm -f "$1/key"
+        openssl req -x509 -newkey ed25519 -nodes -subj "/CN=$NODE" -keyout "$1/key" -out "$1/crt"
+        chown nobody "$1/key"
+    }
+    subject() { served </dev/null 2>&1 | sed -n 's/^subject=CN *= *//p'; }
+    for node in b a; do on $node; certify var/$node; tls "$TOP/var/$node"; done
+    start; crash; on b; chown root var/b/key; start
+    expect a subject
+    check; fail_over a
+    expect '' grep havre-files "$CONF"
+    crash; on b; certify var/b; start
+    expect b subject
+    crash; on a; echo damaged >var/a/key; start
+    expect b subject"#;
+
+#[test]
+fn redis_borrows_the_primarys_certificate_while_its_own_is_unusable() {
+    let steps = r#"tls() {
+            add "$CONF" 'tls-port 6380' 'tls-auth-clients no' "tls-cert-file $1/crt" \
+                "tls-key-file $1/key" "tls-dh-params-file $TOP/var/dh"
+        }
+        openssl genpkey -genparam -algorithm DH -pkeyopt group:ffdhe2048 >var/dh
+        served() { openssl s_client -connect 127.0.0.1:6380; }"#;
+    run("redis", &format!("{steps}\n{BROKEN_TLS}"));
+}
+
+#[test]
+fn mariadb_borrows_the_primarys_certificate_while_its_own_is_unusable() {
+    let steps = r#"tls() { add "$CONF" "ssl_cert = $1/crt" "ssl_key = $1/key"; }
+        served() { openssl s_client -starttls mysql -connect 127.0.0.1:3306; }"#;
+    run("mariadb", &format!("{steps}\n{BROKEN_TLS}"));
+}
+
+#[test]
+fn postgresql_borrows_the_primarys_certificate_and_never_gives_tls_up() {
+    let steps = r#"tls() { add "$CONF" ssl=on "ssl_cert_file='$1/crt'" "ssl_key_file='$1/key'"; }
+        served() { openssl s_client -starttls postgres -connect 127.0.0.1:5432; }"#;
+    let more = r#"crash; certify var/a; chmod 644 var/a/key; start
+        expect b subject
+        crash; rm -r data/havre-files
+        expect 1 eval '"$BIN/start_prim" >/dev/null 2>&1; echo $?'"#;
+    run("postgresql", &format!("{steps}\n{BROKEN_TLS}\n{more}"));
+}
