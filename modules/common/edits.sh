@@ -432,13 +432,21 @@ adopt_edits() {
         for_settings_files "$PUT_EDIT_BACK" "$(with_targets "$both")"
         presume_good "$(edited_files)"
         say "$both" | while IFS= read -r file; do take_edits "$file" "$forced" </dev/null; done
-        # An included file must exist, even if it has no setting that follows.
         edited_files | grep -xF -e "$(recorded_files <"$COPIES/edits")" | local_files |
-            while IFS= read -r file; do
-                [ -e "$file" ] || ! merge_edits "$file" empty '' || replace_with_copy "$file"
-            done
+            while IFS= read -r file; do supply_include "$file" </dev/null; done
     fi
     tls_sets "$(tls_settings)" | adopt_sets
+}
+
+# Gives the included file $1 the primary's settings, if the server has never been able to read it.
+# An unreadable file stays if the primary's has local settings, because those may restrict access.
+supply_include() {
+    set -- "$1" "${1%/*}/.${1##*/}.havre"
+    ! as_application test -r "$1" && ! [ -s "$2-good" ] || return 0
+    grep "^latest.*$TAB\$" "$COPIES/edits" | grep -qF "$TAB$1$TAB" ||
+        as_application mv -fT -- "$1" "$2-replaced" 2>/dev/null
+    { merge_edits "$1" latest . || merge_edits "$1" empty ''; } && replace_with_copy "$1" &&
+        say "warning: $1 was missing or unreadable, so it now has the other node's settings"
 }
 
 # Brings the settings of the file $1 back, if it was emptied or reset.

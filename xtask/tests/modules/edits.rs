@@ -459,6 +459,23 @@ fn no_fallback_tries_a_harmful_setting_that_the_last_primary_lacked() {
     );
 }
 
+#[test]
+fn an_include_that_is_missing_or_unreadable_gets_the_primarys_settings() {
+    run(
+        "redis",
+        r#"for node in b a; do
+            on $node; for name in lost closed; do add "$CONF" "include $TOP/etc/$name.conf"; done
+            add etc/closed.conf 'hz 20'
+        done
+        add etc/lost.conf 'timeout 9'; start; on b; chmod 600 etc/closed.conf; on a; fail_over b
+        expect '20 9' show hz timeout
+        ip address add 10.0.0.9 dev lo; ip address add 10.0.0.1 dev lo
+        crash; on a; add etc/closed.conf 'bind 127.0.0.1 10.0.0.9 10.0.0.1'; start; crash; on b
+        rm etc/.closed.*; chown root etc/closed.conf; chmod 600 etc/closed.conf
+        expect 1 eval '"$BIN/start_prim" >/dev/null 2>&1; echo $?'"#,
+    );
+}
+
 /// Needs `tls FOLDER`, which names the files there, and `served`, which prints the certificate.
 const BROKEN_TLS: &str = r#"certify() {
         mkdir -p "$1"; chmod 755 "$1"; rm -f "$1/key"
