@@ -202,6 +202,7 @@ keep_edited_users() {
 repair_settings() {
     look_at_server 2>/dev/null || return
     is_repaired=no
+    ! spare_absent_addresses || is_repaired=yes
     for _ in 1 2 3 4 5 6 7 8; do
         wrong=$(as_owner_of "$DATA/." timeout -k 1 "$ANSWER_LIMIT_S" "$SERVER" \
             "$REDIS_CONF" --port end-of-file 2>&1 | sed -n "s/^>>> '\(.*\)'\$/\1/p")
@@ -213,6 +214,23 @@ repair_settings() {
         is_repaired=yes
     done
     [ "$is_repaired" = yes ]
+}
+
+# Makes the addresses in bind that this node lacks optional, with a "-". They go last, because the
+# checker uses the first. Fails unless the node has some of the addresses and lacks others.
+spare_absent_addresses() {
+    present='' absent=''
+    for address in $(setting bind | grep -vF '*'); do
+        number=${address#-}
+        case $number in *:*) ;; *[!0-9.]*) number=$(in_time getent hosts -- "$number") ;; esac
+        case $(in_time ip route get "${number%% *}" 2>&1) in
+            local\ *) present="$present $address" ;;
+            *) absent="$absent -${address#-}" ;;
+        esac
+    done
+    [ -n "$present" ] && [ -n "$absent" ] && [ "${present# }$absent" != "$(setting bind)" ] &&
+        change_setting bind "${present# }$absent" &&
+        say "warning: this node lacks addresses in bind, so they are now optional:$absent"
 }
 
 # Turns the line $1 into a comment in each file of the input. Prints the files that had it.

@@ -368,7 +368,8 @@ fn mariadb_loses_only_the_good_setting_that_cannot_work_here_and_never_a_restric
 #[test]
 fn redis_admits_no_remote_client_while_it_tries_settings() {
     let steps = r#"export REMOTE='redis-cli -h 10.0.0.9 ping'
-        add "$CONF" 'bind 10.0.0.9 127.0.0.1'; start; add "$CONF" 'bind 10.0.0.9 10.9.9.9'; restart
+        add "$CONF" 'bind 10.0.0.9 127.0.0.1'; start; add "$CONF" 'bind 10.0.0.9 10.0.0.9'
+        restart
         expect 'in in' cat admitted
         expect '' ip rule list pref 1"#;
     run("redis", &format!("{REMOTE_CLIENT}\n{steps}"));
@@ -456,6 +457,22 @@ fn no_fallback_tries_a_harmful_setting_that_the_last_primary_lacked() {
         add "$CONF" "logfile $TOP/var/roots/log"; restart; fail_over b
         expect OK redis-cli set key value
         expect 0 grep -c 'Connecting to MASTER' log"#,
+    );
+}
+
+#[test]
+fn redis_listens_on_those_of_its_addresses_that_this_node_has() {
+    run(
+        "redis",
+        r#"for node in b a; do
+            on $node; add "$CONF" 'bind 10.0.0.1 10.0.0.9 127.0.0.1'; "$BIN/postconfig"
+        done
+        ip address add 10.0.0.9 dev lo; ip address add 10.0.0.1 dev lo; start
+        ip address del 10.0.0.1/32 dev lo; fail_over b
+        expect '10.0.0.9 127.0.0.1 -10.0.0.1' show bind
+        expect 0 eval 'check; echo $?'
+        ip address add 10.0.0.1 dev lo; fail_over a
+        expect '10.0.0.1 10.0.0.9 127.0.0.1' show bind"#,
     );
 }
 
