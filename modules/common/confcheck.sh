@@ -61,6 +61,21 @@ check_remote_clients() {
     fi
 }
 
+# Compares the HARMFUL_SETTINGS (see edits.sh) that systemd gives to the services as options,
+# because a start can correct only files.
+same_harmful_options() {
+    # shellcheck disable=SC2046 # a list of units
+    given=$(asked show --property=ExecStart,Environment,EnvironmentFiles -- $(in_order) 2>/dev/null)
+    given=$({
+        say "$given" && asked show-environment
+        say "$given" | sed -n 's/^EnvironmentFiles=\(.*\) (ignore_errors=.*/\1/p' |
+            xargs -rd '\n' timeout 5 grep -hv '^\s*[#;]' --
+    } 2>/dev/null | tr -d "\"'" | grep -oE -e '--\w[[:alnum:]_-]*([= ]\w+)?' | tr 'A-Z -' 'a-z=_' |
+        sed -E 's/^__(loose_)?//; /=/!s/$/=/' | grep -E "$HARMFUL_SETTINGS" | LC_ALL=C sort -u)
+    same "options in the service's command or environment (move them into the settings file)" \
+        "$(say "${given:-none}" | paste -sd ' ')"
+}
+
 # Prints the recorded errors and exits. The errors come last, because Havre shows only the last
 # lines of a failed script.
 conclude() {

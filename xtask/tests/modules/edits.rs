@@ -538,3 +538,30 @@ fn postgresql_borrows_the_primarys_certificate_and_never_gives_tls_up() {
         expect 1 eval '"$BIN/start_prim" >/dev/null 2>&1; echo $?'"#;
     run("postgresql", &format!("{steps}\n{BROKEN_TLS}\n{more}"));
 }
+
+#[test]
+fn harmful_options_in_a_services_command_or_environment_are_compared() {
+    let systemctl = r#"case $* in *LoadState*) echo loaded ;;
+        show-environment) echo "OPTIONS=$MANAGER" ;;
+        *ExecStart*) echo "{ argv[]=$PROGRAM $GIVEN ; pid=$$ }"
+            echo "EnvironmentFiles=$SAFEUSERVAR/default (ignore_errors=yes)" ;;
+        esac"#;
+    let server = "echo Ver 10.11.6-MariaDB";
+    let programs = [("systemctl", systemctl), ("mariadbd", server), ("redis-server", server)];
+    let node = CheckedNode::new(&[&programs[..], &[("mariadb-admin", "")]].concat());
+    node.write("redis.conf", "");
+    let program = format!("{0}redis-server {0}redis.conf", node.path(""));
+    let compared = |module: &str, options: &str, file: &str, manager: &str| {
+        node.write("default", file);
+        let script = r#"export SERVICES=db SYSTEMD_RUNS=$SAFEUSERVAR
+            "$0" repeated 2>&1 | sed -n 's/^same: options.* = /error /p'"#;
+        let variables = [("PROGRAM", &*program), ("GIVEN", options), ("MANAGER", manager)];
+        node.refusals(module, script, &variables).replace("error ", "")
+    };
+    assert_eq!(compared("redis", "--hz 20 --requirepass secret", "", ""), "none\n");
+    assert_eq!(compared("redis", "--maxmemory 1 --hz 20", "", ""), "maxmemory=1\n");
+    assert_eq!(compared("mariadb", "--loose-read-only --user=x", "", ""), "read_only=\n");
+    let file = "#OPTIONS=--read-only\nOPTIONS='--innodb-force-recovery=6'\n";
+    let expected = "innodb_force_recovery=6 skip_networking=\n";
+    assert_eq!(compared("mariadb", "", file, "--skip-networking"), expected);
+}
