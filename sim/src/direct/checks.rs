@@ -26,6 +26,7 @@ use crate::{
         DirectEngine, MODULE, boot,
         event::{MachineInput, SimulatedEvent},
         machine::Daemon,
+        os::ApplicationState,
     },
     fact::Fact,
     net::{HostId, LinkProtocol},
@@ -113,7 +114,7 @@ impl DirectEngine<'_> {
                 && self.net.is_open(0, host, other)
                 && self.net.is_open(0, other, host)
         };
-        let knows_client = self.application_works(host)
+        let knows_client = self.has_clients(host)
             || asked.is_none_or(|it| it.third_hosts.iter().any(|it| *it == ip_of(HostId::C)));
         let mut third_hosts = vec![HostId::C, HostId::R];
         third_hosts.retain(|it| knows_client || *it != HostId::C);
@@ -131,11 +132,16 @@ impl DirectEngine<'_> {
             expects_gateway: true,
             paths: asked.map(|it| self.find_paths(host, it, replies)).unwrap_or_default(),
         };
+        let is_pinging = asked.is_some_and(|it| it.paths.pinged.is_some());
         for node in nodes {
             if node != host && self.has_firewall(node) {
                 // Count the lost knock as a hit of the fault.
                 self.net.count_blocked_tcp(HostId::C, node);
             }
+        }
+        if is_pinging && !self.net.carries_tcp(host, HostId::C) {
+            // Count the lost ping as a hit of the fault.
+            self.net.count_blocked_tcp(host, HostId::C);
         }
         for other in third_hosts.into_iter().chain([HostId::W]) {
             if !self.net.is_open(0, host, other) || repliers.is_late && other == HostId::C {
@@ -144,6 +150,10 @@ impl DirectEngine<'_> {
             }
         }
         Finding::Repliers(repliers)
+    }
+
+    fn has_clients(&self, host: HostId) -> bool {
+        self.machines[host.index()].os.app == ApplicationState::Runs && self.application_works(host)
     }
 
     /// A link that drops the client's TCP stands for a firewall rule on the node.
@@ -169,13 +179,13 @@ impl DirectEngine<'_> {
             true => replies(HostId::C),
             false => has_second && replies(HostId::R),
         };
-        let serves = self.application_works(host);
+        let serves = self.has_clients(host);
         let connected = [first, second].into_iter().filter(|_| serves);
         let client = paths.clients.iter().copied().chain(connected).find(reaches);
         let is_asked = serves && replies(HostId::C);
         let is_lost =
             is_asked && !self.has_firewall(host) && !self.net.carries_tcp(host, HostId::C);
-        let has_accepted =
+        let is_connected =
             self.net.carries_tcp(HostId::C, host) && self.net.carries_tcp(host, HostId::C);
         let knock = paths.knocked.iter().find_map(|&(node, addr)| {
             let other = self.plan.setup.nodes().into_iter().find(|it| ip_of(*it) == addr)?;
@@ -188,17 +198,17 @@ impl DirectEngine<'_> {
             port: Some(APPLICATION_PORT),
             knock,
             handshakes: ClientHandshakes {
-                has_accepted: is_asked && has_accepted,
+                has_accepted: is_asked && is_connected,
                 former: 1,
-                refused: usize::from(is_asked && !has_accepted),
-                is_refusing: is_asked && !has_accepted,
+                refused: usize::from(is_asked && !is_connected),
+                is_refusing: is_asked && !is_connected,
                 serves_others: false,
                 lost: is_lost.into(),
                 lost_client: is_lost.then_some(first),
             },
             is_overloaded: false,
             settings: paths.wants_settings.then_some(self.has_firewall(host).into()),
-            has_echo: paths.pinged.is_some() && has_accepted,
+            has_echo: paths.pinged == Some(first) && is_connected,
         }
     }
 
