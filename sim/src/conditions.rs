@@ -128,6 +128,7 @@ pub trait ScenarioMachines {
         };
         let serving = || Vec::from_iter(nodes.iter().copied().filter(|it| self.serves(*it)));
         let is_ready = |node, state| self.shows(node, state, Some(Phase::Ready));
+        let warns = |node| Some(self.status(node)?.safeguards?.address_problem.is_some());
         match condition {
             Condition::State(who, state, phase) => every(who, &|it| self.shows(it, state, phase)),
             Condition::PrimaryServes => matches!(serving()[..], [it] if self.acknowledges(it)),
@@ -136,6 +137,8 @@ pub trait ScenarioMachines {
             Condition::Runs(who) => every(who, &|node| self.runs(node)),
             Condition::Idle(who) => every(who, &|node| !self.runs(node)),
             Condition::HoldsAddress(who) => every(who, &|node| self.holds_address(node)),
+            Condition::Warns(who) => every(who, &|node| warns(node) == Some(true)),
+            Condition::DoesNotWarn(who) => every(who, &|node| warns(node) == Some(false)),
             Condition::CopiesIdentical => self.has_identical_copies(),
             Condition::MembersAgree => self.members_agree(),
             Condition::InSync => nodes.iter().any(|node| {

@@ -252,6 +252,9 @@ pub enum Condition {
     Idle(Selector),
     /// This node holds the virtual IP.
     HoldsAddress(Selector),
+    /// This node tells the verdict that it may be unable to serve on the virtual IP.
+    Warns(Selector),
+    DoesNotWarn(Selector),
     /// Both copies hold the same bytes.
     CopiesIdentical,
     /// One node is PRIM Ready, the other SECOND Ready.
@@ -421,6 +424,8 @@ impl fmt::Display for Condition {
             Self::Runs(who) => write!(f, "{} runs", who.name()),
             Self::Idle(who) => write!(f, "{} idle", who.name()),
             Self::HoldsAddress(who) => write!(f, "{} holds address", who.name()),
+            Self::Warns(who) => write!(f, "{} warns", who.name()),
+            Self::DoesNotWarn(who) => write!(f, "{} does not warn", who.name()),
             Self::CopiesIdentical => f.write_str("copies identical"),
             Self::InSync => f.write_str("in sync"),
             Self::MembersAgree => f.write_str("members agree"),
@@ -464,6 +469,8 @@ impl FromStr for Condition {
             ["runs"] => Ok(Self::Runs(who)),
             ["idle"] => Ok(Self::Idle(who)),
             ["holds", "address"] => Ok(Self::HoldsAddress(who)),
+            ["warns"] => Ok(Self::Warns(who)),
+            ["does", "not", "warn"] => Ok(Self::DoesNotWarn(who)),
             ["refused"] => Ok(Self::Refused(who)),
             ["write", "refused"] => Ok(Self::WriteRefused(who)),
             ["serves", "if", "it", "may"] => Ok(Self::ServesIfItMay(who)),

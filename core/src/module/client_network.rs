@@ -278,6 +278,12 @@ impl ReachComparison {
         self.own.link = match self.late_replies.count_ones() {
             late if late >= LOSSY_MIN.0 && missed >= LOSSY_MIN.1 => LinkQuality::Lossy,
             1.. if self.own.link == LinkQuality::Lossy => LinkQuality::Lossy,
+            // A reply is late only if the second request gets through, which may be rare.
+            0 if self.own.link == LinkQuality::Lossy
+                && (LOSSY_MIN.1..u16::BITS).contains(&missed) =>
+            {
+                LinkQuality::Lossy
+            }
             _ if self.prompt_replies == u32::MAX => LinkQuality::Lossless,
             _ => LinkQuality::Unclear,
         };
@@ -425,5 +431,22 @@ impl ReachComparison {
     /// Returns whether nothing shows that the last lasting cut has ended.
     pub(super) const fn may_be_cut_off(&self) -> bool {
         self.lacked.is_some()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_link_stays_lossy_while_it_loses_both_requests_of_many_probes() {
+        let mut comparison = ReachComparison::default();
+        let mut link_after = |delays: &[Option<bool>], rounds| {
+            delays.repeat(rounds).into_iter().for_each(|it| comparison.note_delay(it));
+            comparison.own.link
+        };
+        assert_eq!(link_after(&[Some(true), None], 8), LinkQuality::Lossy);
+        assert_eq!(link_after(&[Some(false), None], 20), LinkQuality::Lossy);
+        assert_eq!(link_after(&[Some(false)], 8), LinkQuality::Unclear);
     }
 }

@@ -6,7 +6,8 @@
 //! Each node also *knocks* at the application's ports of one other node, and counts those that
 //! accept or refuse a connection. Neither result depends on the node's role, so nothing flaps.
 //! A firewall may treat clients otherwise than nodes, so [what happens to
-//! them](super::client_blame) overrules the knocks.
+//! them](super::client_blame) overrules the knocks. A node without clients cannot see a fault
+//! beyond its gateway in that way, so the nodes also compare who gets a client's echo.
 //!
 //! Source: docs/adr/0030-protection-without-staff.md
 
@@ -27,6 +28,8 @@ use crate::{
 const LASTING: Duration = Duration::from_secs(20);
 /// A connection that is reported this long after a knock was also accepted after that knock.
 const REPORT_DELAY: Duration = Duration::from_secs(6);
+/// Without a doubt, only one of so many probes pings. These must take less than [`LASTING`].
+const PROBES_PER_PING: u32 = 5;
 
 /// The latest result of the knocks at this node.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -43,6 +46,7 @@ pub(super) enum PathDeficit {
     SomeClients,
     Ports,
     Replies,
+    Echo,
 }
 
 impl PathDeficit {
@@ -58,6 +62,10 @@ impl PathDeficit {
             }
             Self::Replies => {
                 "this node's replies have not reached its clients; check its routes and its gateway"
+            }
+            Self::Echo => {
+                "a client answers the pings of another node, but not of this one; check this \
+                 node's routes, its gateway and the firewalls on the way"
             }
         }
     }
@@ -105,6 +113,13 @@ pub(super) struct PathComparison {
     other_is_worse_since: Option<Instant>,
     /// Since when this node misses the named client, even if it reaches others.
     misses_since: Option<Instant>,
+    probes: u32,
+    /// The client that has answered the last ping.
+    echoing: Option<Ipv4Addr>,
+    /// Since when only another node gets that client's echo.
+    lacks_echo_since: Option<Instant>,
+    /// Whether this node has served its clients meanwhile, so that only the pings are blocked.
+    are_pings_blocked: bool,
     compared_at: Option<Instant>,
 }
 
@@ -112,20 +127,38 @@ impl PathComparison {
     /// Returns what the next probe must find out, apart from the ports.
     pub(super) fn asked(&self) -> AskedPaths {
         AskedPaths {
+            pinged: self.pinged(),
             named_client: self.named,
             clients: [self.disputed, self.named, self.client].into_iter().flatten().collect(),
             ..self.blame.asked()
         }
     }
 
+    fn pinged(&self) -> Option<Ipv4Addr> {
+        let is_doubted = self.lacks_echo_since.is_some() && !self.are_pings_blocked;
+        let is_due = is_doubted || self.probes.is_multiple_of(PROBES_PER_PING);
+        self.blame.asked().pinged.or(self.client.filter(|_| is_due))
+    }
+
+    fn note_echo(&mut self, found: PathFinding) {
+        if let Some(pinged) = self.pinged() {
+            self.echoing = found.has_echo.then_some(pinged);
+        }
+        self.probes = self.probes.wrapping_add(1);
+        self.are_pings_blocked |= found.handshakes.has_accepted && self.lacks_echo_since.is_some();
+        self.are_pings_blocked &= self.echoing.is_none() && found.handshakes.lost == 0;
+    }
+
     pub(super) fn note(&mut self, now: Instant, own: &mut ClientPaths, found: PathFinding) {
+        self.note_echo(found);
         self.found = found;
         self.client = found.client.or(self.named).or(self.client);
         (own.routes, own.client) = match found {
             PathFinding { client: None, .. } => (ClientRoutes::None, self.client),
             PathFinding { lacks_named_client: true, .. } => (ClientRoutes::Some, self.client),
-            PathFinding { stranded_client: None, .. } => (ClientRoutes::All, self.client),
-            _ => (ClientRoutes::Asks, found.stranded_client),
+            PathFinding { stranded_client: client @ Some(_), .. } => (ClientRoutes::Asks, client),
+            _ if self.echoing == self.client => (ClientRoutes::Echoes, self.client),
+            _ => (ClientRoutes::All, self.client),
         };
         own.port = found.port.or(own.port);
         own.knock = found.knock;
@@ -165,7 +198,10 @@ impl PathComparison {
 
     pub(super) fn compare(&mut self, now: Instant, own: ClientReach, others: &[ClientReach]) {
         let client_of = |routes| others.iter().find(|it| it.paths.routes == routes)?.paths.client;
-        self.named = client_of(ClientRoutes::Some).or(client_of(ClientRoutes::All));
+        let echoing = client_of(ClientRoutes::Echoes);
+        self.named = client_of(ClientRoutes::Some).or(echoing).or(client_of(ClientRoutes::All));
+        let lacks_echo = own.paths.routes == ClientRoutes::All && echoing == own.paths.client;
+        self.lacks_echo_since = since(self.lacks_echo_since, lacks_echo && echoing.is_some(), now);
         self.named_port = others.iter().filter_map(|it| it.paths.port).min();
         let differences = || others.iter().filter_map(|it| difference(own, *it));
         self.deficit = differences().find(|it| it.0.is_lt()).map(|it| it.1);
@@ -198,7 +234,9 @@ impl PathComparison {
     /// Returns what ends the protection. If each node reaches other clients, neither is better.
     pub(super) fn problem(&self) -> Option<PathDeficit> {
         let misses = self.has_lasted(self.misses_since).then_some(PathDeficit::Client);
-        self.handicap(false).or(misses).or(self.lost_replies())
+        let lacks_echo = self.has_lasted(self.lacks_echo_since) && !self.are_pings_blocked;
+        let echo = lacks_echo.then_some(PathDeficit::Echo);
+        self.handicap(false).or(misses).or(self.lost_replies()).or(echo)
     }
 
     pub(super) fn is_other_worse(&self) -> bool {
@@ -252,6 +290,30 @@ mod tests {
         assert_eq!((run(paths, 740, 1, idle), paths.blame.serves_nobody()), (None, true));
         assert_eq!((run(paths, 742, 1, accepted), paths.blame.serves_nobody()), (None, false));
         assert_eq!(run(paths, 780, 0, idle), Some(PathDeficit::Ports));
+    }
+
+    #[test]
+    fn a_missing_echo_is_a_problem_only_beside_an_echo_and_until_clients_are_served() {
+        let client = Some(Ipv4Addr::new(10, 2, 0, 1));
+        let (mut paths, mut own, mut now) = (PathComparison::default(), reach(), Instant::ZERO);
+        let mut problem_after = |routes, has_echo: bool, has_accepted| {
+            let other = ClientReach { paths: ClientPaths { client, routes, ..own.paths }, ..own };
+            for _ in 0..15 {
+                now += Duration::from_secs(2);
+                let has_echo = has_echo && paths.asked().pinged == client;
+                let handshakes = ClientHandshakes { has_accepted, ..Default::default() };
+                let found = PathFinding { client, has_echo, handshakes, ..Default::default() };
+                paths.note(now, &mut own.paths, found);
+                paths.compare(now, own, &[other]);
+            }
+            assert_eq!(paths.handicap(false), None);
+            paths.problem()
+        };
+        assert_eq!(problem_after(ClientRoutes::All, false, false), None);
+        assert_eq!(problem_after(ClientRoutes::Echoes, false, false), Some(PathDeficit::Echo));
+        assert_eq!(problem_after(ClientRoutes::Echoes, true, false), None);
+        assert_eq!(problem_after(ClientRoutes::Echoes, false, true), None);
+        assert_eq!(problem_after(ClientRoutes::Echoes, false, false), None);
     }
 
     /// Returns the handicaps and problems of two nodes that reach the clients with these numbers.

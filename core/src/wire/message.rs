@@ -157,6 +157,8 @@ pub enum ClientRoutes {
     All,
     /// It reaches other clients than the one that it names, and asks who reaches that one.
     Asks,
+    /// It reaches both, and the client that it names also answers its pings.
+    Echoes,
 }
 
 impl ClientPaths {

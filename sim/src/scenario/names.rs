@@ -68,7 +68,9 @@ pub(super) fn check_condition(
         | It::Waits(who, _)
         | It::Refused(who)
         | It::NeverStopped(who) => node(who),
-        It::WriteRefused(who) | It::ServesIfItMay(who) => mirror.and(node(who)),
+        It::WriteRefused(who) | It::ServesIfItMay(who) | It::Warns(who) | It::DoesNotWarn(who) => {
+            mirror.and(node(who))
+        }
         It::Share(who, _) | It::Connected(who) => farm.and(node(who)),
         It::PrimaryServes | It::BothServe | It::InSync | It::MembersAgree => mirror,
         It::SharesWhole | It::SharesEven => farm,

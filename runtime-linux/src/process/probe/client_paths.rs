@@ -268,8 +268,7 @@ impl ProbedPaths {
             handshakes,
             is_overloaded: self.is_overloaded(),
             settings: paths.wants_settings.then(|| network_settings(netlink)).transpose()?,
-            has_echo: paths
-                .pinged
+            has_echo: (paths.pinged.filter(|_| !repliers.lacks_partner))
                 .is_some_and(|it| ping::any_answers(&[it.into()], REPLY_LIMIT * 2)),
         })
     }
