@@ -19,7 +19,7 @@ mod target;
 
 pub use self::{
     desk::{VerifyCommand, give_command, report_of},
-    node::{VerificationSetup, known_results},
+    node::{VerificationSetup, known_results, owe_run},
     report::{ReportedDifference, VerificationActivity, VerificationReport},
     source::{SourceVerification, VerificationStep},
     target::{ExactQuestion, RequestedRepair, TargetVerification},

@@ -24,7 +24,7 @@ use havre_replication::{
     files::{directories::ReplicatedDirectories, dirty_set::DirtySet},
     fs::{InodeKind, OpenFor},
 };
-use havre_runtime::volume::helper::HelperThread;
+use havre_runtime::volume::{helper::HelperThread, verification};
 use rustix::{
     fs::{AtFlags, Stat},
     time::{ClockId, clock_gettime},
@@ -37,7 +37,7 @@ mod looking;
 #[cfg(test)]
 pub(super) mod tests;
 
-use self::looking::{DuePart, EditSearch, ParentState, scan_parts};
+use self::looking::{DuePart, EditSearch, LoggedFiles, ParentState, SoughtChanges, scan_parts};
 
 /// How long start-up waits for the scan. After that, the scan continues in the background.
 const FOREGROUND_LIMIT: Duration = Duration::from_secs(1);
@@ -136,11 +136,30 @@ impl KnownCopyState {
     }
 
     fn is_before(&self, stat: &Stat) -> bool {
-        let nanoseconds = u32::try_from(stat.st_ctime_nsec).unwrap_or(0);
-        let changed = FileTime { seconds: stat.st_ctime, nanoseconds };
+        let changed = change_time(stat);
         // Some file systems store only whole seconds.
-        changed > self.until || nanoseconds == 0 && changed.seconds >= self.until.seconds
+        changed > self.until || changed.nanoseconds == 0 && changed.seconds >= self.until.seconds
     }
+
+    /// Returns `None` unless the machine has restarted since an unclean stop. While it runs on, an
+    /// out-of-band writer can go on too.
+    fn logged_files(
+        &self,
+        table: &DirtySet,
+        boot: FileTime,
+        timing: &DetectionTiming,
+    ) -> Option<LoggedFiles> {
+        let until = self.surely_dead_at([boot], timing).filter(|_| boot > self.until)?;
+        let files = BTreeSet::from_iter(table.items().filter_map(|item| match item {
+            DirtyItem::Region { file, .. } => Some(file.clone()),
+            _ => None,
+        }));
+        (!files.is_empty()).then_some(LoggedFiles { files, until })
+    }
+}
+
+fn change_time(stat: &Stat) -> FileTime {
+    FileTime { seconds: stat.st_ctime, nanoseconds: u32::try_from(stat.st_ctime_nsec).unwrap_or(0) }
 }
 
 pub(super) fn time(clock: ClockId) -> FileTime {
@@ -172,6 +191,7 @@ struct OfflineChangeScan {
     found: BTreeSet<DirtyItem>,
     everything: bool,
     edits: EditSearch,
+    logged: Option<LoggedFiles>,
 }
 
 /// Receives the numbers of the replicated directories in which files were written or created. It
@@ -194,6 +214,7 @@ impl OfflineChangeScan {
             found: BTreeSet::new(),
             everything,
             edits: EditSearch::default(),
+            logged: None,
         }
     }
 
@@ -206,9 +227,10 @@ impl OfflineChangeScan {
     fn go_on(&mut self, span: Duration) -> bool {
         let end = Instant::now() + span;
         while !self.has_finished() {
-            let Self { places, known, due, found, everything, edits } = self;
+            let Self { places, known, due, found, everything, edits, logged } = self;
             let parts = due.split_off(due.len().saturating_sub(PARTS_MAX));
-            for findings in scan_parts(parts, places, known, edits, end) {
+            let sought = SoughtChanges { known, edits, logged: logged.as_ref() };
+            for findings in scan_parts(parts, places, sought, end) {
                 due.extend(findings.due);
                 found.extend(findings.changed.into_iter().filter(|_| !*everything));
                 edits.roots.extend(findings.edited);
@@ -330,6 +352,7 @@ impl BackgroundSearch {
     ///
     /// Files that were written after `edits_since` count as edits.
     pub(super) fn begin(
+        settings: &VolumeSettings,
         table: &mut DirtySet,
         places: &ReplicatedDirectories,
         waker: &Arc<Waker>,
@@ -340,6 +363,10 @@ impl BackgroundSearch {
         let foreground_limit = foreground_limit(known);
         let mut search = OfflineChangeScan::new(places.clone(), known.clone());
         search.edits.since = edits_since;
+        // The verification finds an out-of-band write that came just before the power cut.
+        search.logged = machine_start()
+            .and_then(|boot| known.logged_files(table, boot, &settings.detection))
+            .filter(|_| verification::owe_run(&settings.state_dir).is_ok());
         if search.go_on(foreground_limit) {
             search.mark(table, on_edits);
             return None;

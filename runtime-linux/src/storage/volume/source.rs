@@ -161,8 +161,14 @@ impl SourceDataPath {
                     syncs_prove: settings.trust.holds(),
                     ..SourceConfig::new(settings.module, settings.signature, rfs, bytes)
                 };
-                let offline_scan =
-                    BackgroundSearch::begin(&mut table, &places, waker, None, &mut |_| Ok(()));
+                let offline_scan = BackgroundSearch::begin(
+                    settings,
+                    &mut table,
+                    &places,
+                    waker,
+                    None,
+                    &mut |_| Ok(()),
+                );
                 let intent = Intent::recovered(table.dirty_regions());
                 let rng = Rng::new(settings.seed ^ clock::now().as_nanos());
                 let machine = ReplicationSource::new(config, generation, intent, rng);

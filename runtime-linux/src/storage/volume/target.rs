@@ -148,7 +148,8 @@ impl TargetDataPath {
         }
         let (since, places) = (duty::edits_since(settings, &table), &*applier.places());
         let on_edits = &mut |roots: &_| quarantine.keep_edits(settings, places, roots);
-        let offline_scan = BackgroundSearch::begin(&mut table, places, waker, since, on_edits);
+        let offline_scan =
+            BackgroundSearch::begin(settings, &mut table, places, waker, since, on_edits);
         let (link, signature) =
             settings.link().renewed().unwrap_or((settings.link(), settings.signature));
         let config = TargetConfig {

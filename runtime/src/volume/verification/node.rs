@@ -3,6 +3,7 @@
 //! path.
 
 use std::{
+    io,
     path::{Path, PathBuf},
     sync::{Arc, Weak},
     task::Waker,
@@ -59,6 +60,12 @@ fn stored(folder: &Path) -> VerificationRecord {
 /// overwrites them.
 pub fn known_results(folder: &Path) -> VerifyProgress {
     stored(folder).progress
+}
+
+/// Durably makes a run due, whichever role this node takes. Call this before it takes one.
+pub fn owe_run(folder: &Path) -> io::Result<()> {
+    let record = VerificationRecord { is_owed: true, ..stored(folder) };
+    QuarantineRecords::at(folder).write(RECORD, &record)
 }
 
 impl VerifyingNode {

@@ -44,7 +44,7 @@ const REST_FACTOR: u32 = 60;
 const REST_MAX: Duration = Duration::from_mins(1);
 /// How long the secondary must have been in sync before a run starts automatically. The delay
 /// exists because the disks are still busy after a resync.
-const START_DELAY: Duration = Duration::from_mins(10);
+pub(super) const START_DELAY: Duration = Duration::from_mins(10);
 const PUBLISH_PERIOD: Duration = Duration::from_millis(200);
 const SAVE_PERIOD: Duration = Duration::from_secs(10);
 
@@ -223,7 +223,7 @@ impl SourceVerification {
             (VerifyReply::RepairNoted(_), _) if self.repair != Some(RepairStage::Sent) => {}
             (VerifyReply::RepairNoted(Ok(())), Some(stream)) => {
                 self.repair = Some(RepairStage::Resyncing(stream.generation));
-                let reason = "an administrator has requested a repair of the secondary's copy";
+                let reason = "`havre verify --repair` is repairing the secondary's copy";
                 self.steps.push_back(VerificationStep::Resync(reason.to_owned()));
             }
             (VerifyReply::RepairNoted(Err(error)), _) => {

@@ -22,6 +22,7 @@ use super::{
     VerificationSetup,
     message::{VerificationRecord, VerifyReply, VerifyRequest, decode, encode},
     node::{VerifyingNode, path_of},
+    source::START_DELAY,
 };
 use crate::volume::quarantine::QuarantineRecords;
 
@@ -45,7 +46,9 @@ pub struct TargetVerification {
     node: VerifyingNode,
     record: VerificationRecord,
     demand: Option<Duration>,
-    /// Whether the primary knows `demand`. `None` until the primary has shown that it can verify.
+    /// The demand for a single run.
+    owed: Option<Duration>,
+    /// Whether the primary knows the demands. `None` until it has shown that it can verify.
     sent_demand: Option<SentDemand>,
     /// The event that waits to be reported to the control loop.
     pub event: Option<VolumeEvent>,
@@ -54,7 +57,8 @@ pub struct TargetVerification {
 impl TargetVerification {
     pub fn new(setup: VerificationSetup) -> Self {
         let (node, record) = VerifyingNode::new(setup);
-        let mut verification = Self { node, record, demand: None, sent_demand: None, event: None };
+        let mut verification =
+            Self { node, record, demand: None, owed: None, sent_demand: None, event: None };
         verification.publish();
         verification
     }
@@ -87,9 +91,15 @@ impl TargetVerification {
                 }
                 self.node.begin_read(number, item);
             }
-            VerifyRequest::Results(record) => {
+            VerifyRequest::Results(mut record) => {
+                // A run that only this node owes is demanded until the primary has begun it.
+                let is_owed = self.record.is_owed
+                    && !record.is_owed
+                    && self.record.ended_ms == record.ended_ms;
+                record.is_owed |= is_owed;
+                let owed = std::mem::replace(&mut self.owed, is_owed.then_some(START_DELAY));
                 // The primary forgets the demand with each stream, and begins each with results.
-                self.sent_demand = match self.demand {
+                self.sent_demand = match self.demand.or(self.owed).or(owed) {
                     Some(_) => Some(SentDemand::Outdated),
                     None => self.sent_demand.or(Some(SentDemand::Current)),
                 };
@@ -124,7 +134,7 @@ impl TargetVerification {
             Some((number, description)) => VerifyReply::Described { number, description },
             None if self.sent_demand == Some(SentDemand::Outdated) => {
                 self.sent_demand = Some(SentDemand::Current);
-                VerifyReply::Demand(self.demand)
+                VerifyReply::Demand(self.demand.into_iter().chain(self.owed).min())
             }
             None => VerifyReply::RepairNoted(self.node.writer.result()?),
         };
@@ -160,5 +170,54 @@ impl RequestedRepair {
         why: impl Display,
     ) -> VolumeEvent {
         VolumeEvent::Warning(format!("{} cannot be quarantined: {why}", path_of(roots, difference)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{sync::Arc, task::Waker};
+
+    use havre_replication::verify::{CopyReader, ItemDescription};
+
+    use super::*;
+    use crate::volume::verification::owe_run;
+
+    struct EmptyCopy;
+
+    impl CopyReader for EmptyCopy {
+        fn beginning(&self) -> Vec<VerifyQuestion> {
+            Vec::new()
+        }
+
+        fn describe(&self, _: &VerifiedItem) -> ItemDescription {
+            ItemDescription::Absent
+        }
+
+        fn size(&self, _: &dyn Fn() -> bool) -> Option<u64> {
+            Some(0)
+        }
+    }
+
+    #[test]
+    fn a_run_that_the_secondary_owes_is_demanded_until_it_begins() {
+        let folder = tempfile::tempdir().expect("tempdir");
+        owe_run(folder.path()).expect("the folder is writable");
+        let mut target = TargetVerification::new(VerificationSetup {
+            folder: folder.path().to_owned(),
+            roots: Vec::new(),
+            period: None,
+            reader: Arc::new(EmptyCopy),
+            waker: Waker::noop().clone(),
+        });
+        let mut reply_to = |is_owed, ended_ms| {
+            let record = VerificationRecord { is_owed, ended_ms, ..Default::default() };
+            target.take(&encode(&VerifyRequest::Results(record))).expect("it is well formed");
+            target.next_answer()
+        };
+        let demand = |period| Some(ToSource::Verified(encode(&VerifyReply::Demand(period))));
+        assert_eq!(reply_to(false, 0), demand(Some(START_DELAY)));
+        assert_eq!(reply_to(false, 0), demand(Some(START_DELAY)));
+        assert_eq!(reply_to(true, 0), demand(None));
+        assert_eq!(reply_to(false, 1), None);
     }
 }

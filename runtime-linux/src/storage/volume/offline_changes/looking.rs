@@ -24,7 +24,7 @@ use havre_replication::{
 };
 use rustix::fs::{AtFlags, FileType, RawDir, Stat, Statx, StatxFlags, StatxTimestamp};
 
-use super::KnownCopyState;
+use super::{KnownCopyState, change_time};
 use crate::storage::volume::fs::descriptor;
 
 /// The maximum number of names in one part. A larger directory is split into several parts.
@@ -58,6 +58,30 @@ impl EditSearch {
     }
 }
 
+/// The files that the application was writing when the machine lost its power. The write-intent log
+/// has their changed regions. Comparing the rest would delay the protection, and would copy a block
+/// that a disk has damaged over the other node's intact one.
+#[derive(Debug)]
+pub(super) struct LoggedFiles {
+    pub(super) files: BTreeSet<Location>,
+    /// A file that has changed after this time was edited, and is compared whole.
+    pub(super) until: FileTime,
+}
+
+impl LoggedFiles {
+    fn covers(&self, file: &Location, stat: &Stat) -> bool {
+        change_time(stat) < self.until && self.files.contains(file)
+    }
+}
+
+/// What the scan looks for.
+#[derive(Clone, Copy)]
+pub(super) struct SoughtChanges<'a> {
+    pub(super) known: &'a KnownCopyState,
+    pub(super) edits: &'a EditSearch,
+    pub(super) logged: Option<&'a LoggedFiles>,
+}
+
 /// A unit of work for one thread.
 #[derive(Debug)]
 pub(super) enum DuePart {
@@ -89,8 +113,7 @@ pub(super) struct Findings {
 pub(super) fn scan_parts(
     parts: Vec<DuePart>,
     places: &ReplicatedDirectories,
-    known: &KnownCopyState,
-    edits: &EditSearch,
+    SoughtChanges { known, edits, logged }: SoughtChanges<'_>,
     end: Instant,
 ) -> Vec<Findings> {
     let wanted = (parts.len() / PARTS_PER_THREAD).min(THREADS_MAX);
@@ -102,7 +125,7 @@ pub(super) fn scan_parts(
     let parts = Mutex::new(parts);
     let next = || parts.lock().unwrap_or_else(PoisonError::into_inner).pop();
     let work = || {
-        let mut scanner = Scanner { places, known, edits, findings: Findings::default() };
+        let mut scanner = Scanner { places, known, edits, logged, findings: Findings::default() };
         while let Some(part) = next() {
             scanner.scan(&part);
             if Instant::now() >= end || scanner.findings.changed.len() > super::FOUND_MAX {
@@ -128,6 +151,7 @@ struct Scanner<'a> {
     places: &'a ReplicatedDirectories,
     known: &'a KnownCopyState,
     edits: &'a EditSearch,
+    logged: Option<&'a LoggedFiles>,
     findings: Findings,
 }
 
@@ -251,7 +275,8 @@ impl Scanner<'_> {
                 }
             }
             let large = u64::try_from(stat.st_size).unwrap_or(0) > REGION_BYTES;
-            if is_file && (large || !changed) {
+            let is_logged = large && self.logged.is_some_and(|it| it.covers(&place, &stat));
+            if is_file && (large || !changed) && !is_logged {
                 found.push(DirtyItem::File { file: place });
             }
         }

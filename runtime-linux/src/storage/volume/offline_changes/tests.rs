@@ -12,7 +12,7 @@ use havre_replication::files::exclusions::ExcludedEntries;
 use tempfile::{TempDir, tempdir};
 
 use super::*;
-use crate::storage::volume::fs::root_handle;
+use crate::storage::volume::{fs::root_handle, intent_log::open_dirty_set};
 
 /// The inode numbers of the replicated directories that are to be scanned in the background.
 /// Start-up does not wait for their scan.
@@ -199,4 +199,28 @@ fn only_a_boot_after_the_last_sign_of_life_dates_a_crash() {
     let dead_at =
         |alive| KnownCopyState::of_killed(at(alive), timing).surely_dead_at([boot], timing);
     assert_eq!([-60, -3, 3].map(dead_at), [-45, 0, 18].map(|it| Some(at(it))));
+}
+
+#[test]
+fn a_power_cut_leaves_a_large_file_to_its_logged_regions_unless_it_is_edited() {
+    let (dir, _) = copy();
+    let state = tempdir().expect("tempdir");
+    let mut table = open_dirty_set(state.path(), "0.intent").expect("a write-intent log");
+    let timing = &Default::default();
+    let known = KnownCopyState::of_killed(KnownCopyState::now(), timing);
+    let write = || fs::write(dir.path().join("large"), vec![1; REGION_BYTES as usize + 1]);
+    write().expect("write");
+    let is_compared_whole = |table: &DirtySet, boot| {
+        let mut search = OfflineChangeScan::new(search(dir.path(), &known).places, known.clone());
+        search.logged = known.logged_files(table, boot, timing);
+        while !search.go_on(SLICE) {}
+        search.found.contains(&file("large"))
+    };
+    let boot = KnownCopyState::now();
+    assert!(is_compared_whole(&table, boot), "the application has not written it");
+    table.id(DirtyItem::Region { file: at("large"), index: 1 });
+    assert!(!is_compared_whole(&table, boot));
+    assert!(is_compared_whole(&table, known.until), "the machine has not restarted");
+    write().expect("write");
+    assert!(is_compared_whole(&table, boot), "it was edited after the boot");
 }
