@@ -29,17 +29,26 @@ tls_sets() {
         file != "" && !listed[file]++ && (NR == 2 || file != certificate) { print "own" file }'
 }
 
-# Fails if the settings $1 name a missing file, or a key of another certificate, as in the middle of
-# a renewal. MariaDB looks for the key in the certificate's file by default. A module sets
-# HAS_PRIVATE_KEY if its server refuses a key that others can access.
+# Fails if the settings $1 name a file that OpenSSL cannot load, or a key of another certificate, as
+# in the middle of a renewal. MariaDB looks for the key in the certificate's file by default. A
+# module sets HAS_PRIVATE_KEY if its server refuses a key that others can access.
 is_usable_tls() {
     # shellcheck disable=SC2016 # for the inner shell
     tls_paths "$1" | as_application timeout 5 sh -c 'read -r certificate; read -r key
-        while read -r file; do [ -z "$file" ] || grep -qs -e "-----END " "$file" || exit; done
-        grep -qs "END .*CERTIFICATE" "$certificate" &&
+        is_whole() {
+            grep -qs -e "-----END " "$1" || return
+            command -v openssl >/dev/null && ! grep -q ENCRYPTED "$1" || return 0
+            ! grep -q "BEGIN DH" "$1" || openssl dhparam -noout -in "$1" || return
+            openssl crl2pkcs7 -nocrl -certfile "$1" >/dev/null
+        } 2>/dev/null
+        while read -r file; do [ -z "$file" ] || is_whole "$file" || exit; done
+        is_whole "$certificate" && grep -qs "END .*CERTIFICATE" "$certificate" &&
             grep -qs "END .*PRIVATE KEY" "${key:=$certificate}" || exit
         [ -z "$0" ] || [ -z "$(find -L "$key" -perm /037 -o ! -user root -perm /040)" ] || exit
         command -v openssl >/dev/null && ! grep -q ENCRYPTED "$key" || exit 0
+        # This client connects nowhere, but first refuses a weak key as a server would.
+        ! openssl s_client -cert "$certificate" -key "$key" -unix /dev/null </dev/null 2>&1 |
+            grep -q "^error setting" || exit
         [ "$(openssl x509 -noout -pubkey -in "$certificate" 2>&1)" = \
             "$(openssl pkey -pubout -in "$key" 2>&1)" ]' "${HAS_PRIVATE_KEY:-}"
 }

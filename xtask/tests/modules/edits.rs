@@ -540,6 +540,32 @@ fn postgresql_borrows_the_primarys_certificate_and_never_gives_tls_up() {
 }
 
 #[test]
+fn files_of_tls_that_no_server_could_load_neither_spread_nor_prevent_a_takeover() {
+    run(
+        "postgresql",
+        r#"certify() {
+            openssl req -x509 -newkey "rsa:$1" -nodes -subj "/CN=$NODE" -keyout etc/key -out etc/crt
+            cp etc/crt etc/ca; chown nobody etc/key etc/crt etc/ca
+        }
+        subject() {
+            openssl s_client -starttls postgres -connect 127.0.0.1:5432 </dev/null 2>&1 |
+                sed -n 's/^subject=CN *= *//p'
+        }
+        for node in b a; do
+            on $node; certify 2048; add "$CONF" ssl=on
+            add "$CONF" "ssl_cert_file='$TOP/etc/crt'" "ssl_key_file='$TOP/etc/key'"
+            add "$CONF" "ssl_ca_file='$TOP/etc/ca'"
+        done
+        start; sed -i 3d etc/ca; check; fail_over b
+        expect b subject
+        check; head -5 etc/ca >>etc/crt; check; fail_over a
+        expect a subject
+        check; certify 1024; check; fail_over b
+        expect a subject"#,
+    );
+}
+
+#[test]
 fn harmful_options_in_a_services_command_or_environment_are_compared() {
     let systemctl = r#"case $* in *LoadState*) echo loaded ;;
         show-environment) echo "OPTIONS=$MANAGER" ;;
