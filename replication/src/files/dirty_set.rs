@@ -4,8 +4,8 @@
 //! The source's state machine identifies each dirty region by a number. This module maps the
 //! numbers to [`DirtyItem`]s, such as a region of a file or a directory tree. Dirty regions are
 //! cleared in memory first and in the log later. After a crash, a region that was not yet cleared
-//! in the log only causes an unnecessary comparison. A full log is replaced by a snapshot of the
-//! set. If the snapshot does not fit either, a single record marks everything as dirty.
+//! in the log causes an unnecessary comparison. A full log is replaced by a snapshot of the set.
+//! If the snapshot does not fit either, a single record marks everything as dirty.
 //!
 //! The log also stores *hints*. A hint is a rename or link that the peer has not applied yet. Hints
 //! save copying, but correctness does not depend on them. Finally, the log stores the *scope*,
@@ -33,9 +33,9 @@ use crate::ReplicationError;
 /// The maximum number of hints. Without a hint, a resync copies a renamed directory instead of
 /// renaming it.
 const HINTS_MAX: usize = 1_024;
-/// The log is replaced by a snapshot when more than this many of its dirty regions have been
-/// cleared in memory.
-const STALE_MAX: usize = 2_048;
+/// The log is replaced by a snapshot when it holds more than one cleared region for so many dirty
+/// ones. After a crash, a resync would read the cleared ones too, and copy any damage in them.
+const DIRTY_PER_STALE: usize = 16;
 
 const TAG_EVERYTHING: u8 = 0;
 const TAG_ITEM: u8 = 1;
@@ -359,9 +359,9 @@ impl DirtySet {
         Ok(self.snapshot()?)
     }
 
-    /// Clears dirty regions in memory immediately, and in the log later.
+    /// Clears dirty regions in memory immediately. The log follows later if they are only a few.
     pub fn clear(&mut self, dirty_regions: &[DirtyRegionId]) {
-        self.clear_beyond(dirty_regions, STALE_MAX);
+        self.clear_beyond(dirty_regions, self.marked.len() / DIRTY_PER_STALE);
     }
 
     /// Clears dirty regions in memory and in the log, so that they do not reappear after a crash.

@@ -121,3 +121,15 @@ fn a_region_that_this_node_has_marked_too_is_not_the_primarys_alone() {
     table.persist(&[after]).expect("durable");
     assert_eq!(Vec::from_iter(table.marked_by_primary()), [theirs]);
 }
+
+/// A resync would copy a block that the primary's disk has damaged in such a region.
+#[test]
+fn cleared_regions_do_not_return_after_a_crash_although_others_stay_dirty() {
+    let dir = tempdir().expect("tempdir");
+    let mut table = open_dirty_set(dir.path(), "marks").expect("open");
+    let ids = Vec::from_iter((0..10).map(|index| table.id(region("a", index))));
+    table.persist(&ids).expect("durable");
+    table.clear(&ids[..1]);
+    let table = open_dirty_set(dir.path(), "marks").expect("open");
+    assert!(!table.is_dirty(&region("a", 0)) && table.is_dirty(&region("a", 1)));
+}
