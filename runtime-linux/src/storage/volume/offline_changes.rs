@@ -151,7 +151,9 @@ impl KnownCopyState {
     ) -> Option<LoggedFiles> {
         let until = self.surely_dead_at([boot], timing).filter(|_| boot > self.until)?;
         let files = BTreeSet::from_iter(table.items().filter_map(|item| match item {
-            DirtyItem::Region { file, .. } => Some(file.clone()),
+            DirtyItem::Region { file: at, .. } | DirtyItem::Entries { directory: at } => {
+                Some(at.clone())
+            }
             _ => None,
         }));
         (!files.is_empty()).then_some(LoggedFiles { files, until })

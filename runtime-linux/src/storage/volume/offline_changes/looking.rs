@@ -58,9 +58,9 @@ impl EditSearch {
     }
 }
 
-/// The files that the application was writing when the machine lost its power. The write-intent log
-/// has their changed regions. Comparing the rest would delay the protection, and would copy a block
-/// that a disk has damaged over the other node's intact one.
+/// The files and directories that the application was writing when the machine lost its power. The
+/// write-intent log has their changed regions and entries. Comparing the rest would delay the
+/// protection, and would copy a block that a disk has damaged over the other node's intact one.
 #[derive(Debug)]
 pub(super) struct LoggedFiles {
     pub(super) files: BTreeSet<Location>,
@@ -182,7 +182,9 @@ impl Scanner<'_> {
         directory: &Location,
         above: ParentState,
     ) -> io::Result<()> {
-        let changed = self.known.is_before(&rustix::fs::fstat(dir)?);
+        let stat_of_dir = rustix::fs::fstat(dir)?;
+        let changed = self.known.is_before(&stat_of_dir);
+        let is_logged = self.logged.is_some_and(|it| it.covers(directory, &stat_of_dir));
         if changed && !directory.path.is_empty() {
             self.check_edit(directory.root, |since| has_arrived(dir, c".", c"..", since));
         }
@@ -192,11 +194,11 @@ impl Scanner<'_> {
             (_, false) => ParentState::Unchanged,
             // The directory may have been moved here. Its contents would then still have their old
             // times, so the whole tree counts as changed.
-            (ParentState::Changed, true) => {
+            (ParentState::Changed, true) if !is_logged => {
                 found.push(DirtyItem::Tree { directory: directory.clone() });
                 ParentState::Covered
             }
-            (ParentState::Unchanged, true) => {
+            (_, true) => {
                 found.push(DirtyItem::Attributes { at: directory.clone() });
                 found.push(DirtyItem::Entries { directory: directory.clone() });
                 ParentState::Changed

@@ -224,3 +224,18 @@ fn a_power_cut_leaves_a_large_file_to_its_logged_regions_unless_it_is_edited() {
     write().expect("write");
     assert!(is_compared_whole(&table, boot), "it was edited after the boot");
 }
+
+#[test]
+fn a_power_cut_leaves_a_directory_to_its_logged_entries() {
+    let (dir, _) = copy();
+    let state = tempdir().expect("tempdir");
+    let mut table = open_dirty_set(state.path(), "0.intent").expect("a write-intent log");
+    let timing = &Default::default();
+    let known = KnownCopyState::of_killed(KnownCopyState::now(), timing);
+    table.id(entries("a"));
+    let mut search = OfflineChangeScan::new(search(dir.path(), &known).places, known.clone());
+    search.logged = known.logged_files(&table, KnownCopyState::now(), timing);
+    while !search.go_on(SLICE) {}
+    let is_whole = |path| search.found.contains(&DirtyItem::Tree { directory: at(path) });
+    assert_eq!(["a", "a/b", "c"].map(is_whole), [false, true, true]);
+}
