@@ -128,7 +128,11 @@ impl ClientBlame {
     pub(super) fn hear(&mut self, now: Instant, open_ports: u8, are_others_bad: bool) {
         let Some(spell) = &mut self.spell else { return };
         if spell.open_ports.replace(open_ports).is_some_and(|before| open_ports > before) {
-            self.spell = None;
+            // A knock may get lost, and says little about the way beyond the gateway.
+            match spell.lost_client {
+                Some(_) => self.pardon_after_pause(now),
+                None => self.spell = None,
+            }
         } else if now < spell.last + if spell.is_partial() { PAUSE_MAX } else { SPREADING } {
             let has_recovered = spell.were_others_bad && !are_others_bad;
             spell.were_others_bad |= are_others_bad;
@@ -246,6 +250,14 @@ mod tests {
         assert!(node.run(20, refusing(1, 1)) && node.run(100, idle(0)));
         node.are_others_bad = true;
         assert!(!node.run(2, idle(0)));
+    }
+
+    #[test]
+    fn a_missed_knock_does_not_excuse_a_node_that_still_loses_its_clients() {
+        let mut node = BlamedNode::default();
+        assert!(node.run(20, losing(1, 1, false)));
+        node.blame.hear(Instant::ZERO + Duration::from_secs(node.seconds), 0, false);
+        assert!(node.run(2, losing(1, 1, false)) && node.blame.serves_nobody());
     }
 
     #[test]

@@ -360,7 +360,11 @@ impl ReachComparison {
         let others = Vec::from_iter(others);
         self.lossy_at.take_if(|at| now >= *at + RECOVERY);
         self.is_alone = others.is_empty();
-        self.has_lossless_rival = others.iter().any(|it| it.link == LinkQuality::Lossless);
+        // One late reply makes a link unclear for a minute, but no worse than a lossy one.
+        let stays_worse = self.has_lossless_rival && self.own.link == LinkQuality::Lossy;
+        self.has_lossless_rival = others.iter().any(|it| {
+            it.link == LinkQuality::Lossless || stays_worse && it.link == LinkQuality::Unclear
+        });
         self.paths.compare(now, self.own, &others);
         let best = others.iter().max_by_key(|it| (it.extent, it.third_host.is_some()));
         self.named = best.and_then(|it| it.third_host);
@@ -448,5 +452,19 @@ mod tests {
         assert_eq!(link_after(&[Some(true), None], 8), LinkQuality::Lossy);
         assert_eq!(link_after(&[Some(false), None], 20), LinkQuality::Lossy);
         assert_eq!(link_after(&[Some(false)], 8), LinkQuality::Unclear);
+    }
+
+    #[test]
+    fn one_late_reply_to_the_other_node_does_not_excuse_a_lossy_link() {
+        let mut comparison = ReachComparison::default();
+        comparison.own.link = LinkQuality::Lossy;
+        let mut is_unsteady_beside = |link| {
+            let other = ClientReach { link, ..ClientReach::default() };
+            comparison.compare(Instant::ZERO, [other].into_iter(), None);
+            comparison.is_unsteady()
+        };
+        use LinkQuality::{Lossless, Lossy, Unclear};
+        let found = [Unclear, Lossless, Unclear, Lossy, Unclear].map(&mut is_unsteady_beside);
+        assert_eq!(found, [false, true, true, false, false]);
     }
 }
