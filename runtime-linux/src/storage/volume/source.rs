@@ -20,6 +20,7 @@ use havre_core::{
     machine::Machine as _,
     replication::{
         intent::{DirtyRegionId, DirtyRegionSet, Intent},
+        item::REGION_BYTES,
         record::{FileTime, ReplicatedChange},
         source::{
             ReplicationSource, RequestDisposition, RequestTicket, SourceCommand, SourceConfig,
@@ -156,19 +157,13 @@ impl SourceDataPath {
         {
             Ok((direct, (sessions, places))) => {
                 let rfs = &settings.rfs;
-                let bytes = havre_core::replication::item::REGION_BYTES;
                 let config = SourceConfig {
                     syncs_prove: settings.trust.holds(),
-                    ..SourceConfig::new(settings.module, settings.signature, rfs, bytes)
+                    ..SourceConfig::new(settings.module, settings.signature, rfs, REGION_BYTES)
                 };
-                let offline_scan = BackgroundSearch::begin(
-                    settings,
-                    &mut table,
-                    &places,
-                    waker,
-                    None,
-                    &mut |_| Ok(()),
-                );
+                let on_edits = &mut |_: &_| Ok(());
+                let offline_scan =
+                    BackgroundSearch::begin(settings, &mut table, &places, waker, None, on_edits);
                 let intent = Intent::recovered(table.dirty_regions());
                 let rng = Rng::new(settings.seed ^ clock::now().as_nanos());
                 let machine = ReplicationSource::new(config, generation, intent, rng);

@@ -160,16 +160,15 @@ impl TargetDataPath {
             contract: settings.rfs.contract,
         };
         let mut state = TargetDriverState::new(ReplicationTarget::new(config, clock::now()));
-        let setup = verification::setup(settings, applier.places(), waker);
         state.reports.events = repair.unwrap_or_default();
         let role = WatchedRole::Target;
-        let writers = ForeignWriters::begin(settings, applier.places(), waker, role, watched_until);
+        let writers = ForeignWriters::begin(settings, places, waker, role, watched_until);
         Ok(Self {
             state,
             offline_scan,
             out_of_band_writers: writers,
-            verification: TargetVerification::new(setup),
-            frozen: frozen::keeper(settings, applier.places(), waker),
+            verification: TargetVerification::new(verification::setup(settings, places, waker)),
+            frozen: frozen::keeper(settings, places, waker),
             files: FileTarget::new(table, applier),
             quarantine,
             settings: settings.clone(),
