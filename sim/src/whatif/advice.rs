@@ -9,13 +9,14 @@ use havre_core::config::module::{
 use serde::Serialize;
 
 use super::{
-    ForecastRow, SiteModule,
+    ForecastRow, RUNS_OF_ONE, SiteModule,
     faults::{HANG, KILL},
     single_rows,
 };
 
-/// Advice names no outage, so a few runs of each fault are enough.
-const RUNS: u64 = 2;
+/// A few runs of each fault show whether a change may help. They may also just miss a long outage,
+/// so such a change then gets as many runs as the forecast.
+const SCREENING_RUNS: u64 = 2;
 /// The heartbeat timeout of the shipped modules.
 const SHORT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -66,7 +67,10 @@ const CHANGES: [Change; 7] = [
 ];
 
 pub(super) fn of(module: &SiteModule, rows: &[ForecastRow]) -> Vec<Advice> {
-    let mut all = Vec::from_iter(CHANGES.iter().filter_map(|it| simulated(module, rows, it)));
+    let promising =
+        CHANGES.iter().filter(|it| simulated(module, rows, it, SCREENING_RUNS).is_some());
+    let mut all =
+        Vec::from_iter(promising.filter_map(|it| simulated(module, rows, it, RUNS_OF_ONE)));
     // The simulation cannot invent a checker, but a fault that no checker notices needs one.
     for (code, change) in [
         (KILL, "With a checker of the application's process or port"),
@@ -80,10 +84,15 @@ pub(super) fn of(module: &SiteModule, rows: &[ForecastRow]) -> Vec<Advice> {
     all
 }
 
-fn simulated(module: &SiteModule, rows: &[ForecastRow], change: &Change) -> Option<Advice> {
+fn simulated(
+    module: &SiteModule,
+    rows: &[ForecastRow],
+    change: &Change,
+    runs: u64,
+) -> Option<Advice> {
     let (&(code, change, apply), mut changed) = (change, module.clone());
     apply(&mut changed.config);
-    let after = (changed.config != module.config).then(|| single_rows(&changed, RUNS))?.ok()?;
+    let after = (changed.config != module.config).then(|| single_rows(&changed, runs))?.ok()?;
     let improved = |is_better: fn(&ForecastRow, &ForecastRow) -> bool| {
         let found = |old: &&ForecastRow| {
             after.iter().any(|new| new.faults == old.faults && new.is_safe() && is_better(old, new))
