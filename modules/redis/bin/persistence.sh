@@ -467,9 +467,9 @@ is_note_binding() {
 
 # Succeeds if somebody has cut, restored or removed the log since the server's end, which a stop, a
 # refusal or the note's age proves. Damage sets no times, and a resync keeps the modification time.
-# A cut may be an accident, so it counts only after a refusal. A restore replaces the manifest too.
+# A cut may be an accident, so it must follow a refusal. A restore replaces the manifest too.
 is_replaced_by_hand() {
-    [ -e "$REFUSED" ] || ! [ -e "$last" ] ||
+    ! [ -e "$last" ] || [ -n "$(find -L "$last" -newer "$REFUSED" 2>/dev/null)" ] ||
         [ -n "$(find "$folder/$name.manifest" -cnewer "$DATA/$SYNCED" 2>/dev/null)" ] || return
     set -- "$last"
     [ -e "$1" ] || set -- "$folder"

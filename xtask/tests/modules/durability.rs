@@ -294,9 +294,9 @@ fn redis_starts_on_a_shorter_log_that_was_restored_or_whose_loss_is_accepted() {
 /// A start would have the other node's intact file cut too.
 #[test]
 fn redis_accepts_a_log_that_was_cut_by_hand_only_after_a_refusal() {
-    let steps = r#"fill 10 29; check; "$BIN/stop_prim"; truncate -s 500 "$log"; start
+    let steps = r#"fill 10 29; check; "$BIN/stop_prim"; truncate -s 500 "$log"; start; start
         truncate -s 450 "$log"; start"#;
-    assert_notes("redis", &[REDIS_LOG, REDIS_LOSS, steps].join("\n"), "refused, 3");
+    assert_notes("redis", &[REDIS_LOG, REDIS_LOSS, steps].join("\n"), "refused, refused, 3");
 }
 
 #[test]
