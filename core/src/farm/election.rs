@@ -78,15 +78,19 @@ pub fn elect(own: LocalMember, others: &[RemoteMember]) -> FarmView {
     if let Some(view) = view_of_lowest_leader(others.iter().filter(mutual)).filter(lower) {
         return view;
     }
+    let follows_rival = |other: &RemoteMember| follows_unreachable_leader(own, other, others);
     if leading {
-        return view_as_leader(own, others);
+        // Two leaders that cannot meet would block each other's buckets on their common members.
+        let yields = |other: &RemoteMember| follows_rival(other) && other.leader < own.leader;
+        return match others.iter().filter(mutual).any(yields) {
+            true => FarmView::default(),
+            false => view_as_leader(own, others),
+        };
     }
     if own.holds {
         return FarmView { leader: own.leader, sharing: own.sharing };
     }
-    if !own.listened
-        || others.iter().filter(mutual).any(|other| follows_unreachable_leader(own, other, others))
-    {
+    if !own.listened || others.iter().filter(mutual).any(follows_rival) {
         return FarmView::default();
     }
     let candidates = others.iter().filter(mutual).filter(|other| other.ready);

@@ -86,6 +86,14 @@ fn a_node_cut_off_from_the_leader_accepts_nothing_while_others_follow_that_leade
 }
 
 #[test]
+fn of_two_leaders_that_share_only_a_follower_the_higher_yields() {
+    let leader = LocalMember { leader: Some(MemberSlot(1)), sharing: MemberSet(0b1010), ..own(1) };
+    let follower_of = |slot| RemoteMember { leader: Some(MemberSlot(slot)), ..other(3) };
+    assert_eq!(elect(leader, &[follower_of(0)]), FarmView::default());
+    assert_eq!(elect(leader, &[follower_of(2)]), led_by(1, 0b1010));
+}
+
+#[test]
 fn one_way_heartbeats_count_as_no_contact() {
     let deaf = RemoteMember { hears: MemberSet(0b1), leader: Some(MemberSlot(0)), ..other(0) };
     assert_eq!(elect(own(1), &[deaf]), led_by(1, 0b10));
