@@ -133,6 +133,10 @@ impl<'a> Member<'a> {
         commands.any(|it| matches!(it.refusal, Some(CommandRefusal::WitnessChanging(_))))
     }
 
+    pub(super) fn hears(&self, other: &Self) -> bool {
+        self.report.is_some_and(|report| report.heard(other.name).is_some())
+    }
+
     /// Returns whether this node reports that it receives no heartbeats from `other`.
     pub(super) fn misses(&self, other: &Self) -> bool {
         self.report.is_some_and(|report| report.heard(other.name).is_none())

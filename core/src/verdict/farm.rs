@@ -23,7 +23,7 @@ pub(super) fn judge(members: &[Member<'_>]) -> Verdict {
     }
     let shares = |member: &&Member<'_>| standing(member, member) == Some(MemberStanding::Sharing);
     let mut judges: Vec<_> = serving.iter().copied().filter(shares).collect();
-    if let Some(cause) = split(&judges) {
+    if let Some(cause) = split(&judges).or_else(|| bridged(&serving)) {
         return Verdict::new(Protection::Unprotected, cause, &serving);
     }
     if judges.is_empty() {
@@ -70,6 +70,17 @@ fn split(sharing: &[&Member<'_>]) -> Option<VerdictCause> {
     };
     let (count, node) = sharing.iter().map(|member| (outsiders(member), member.name)).max()?;
     (count > 0).then(|| VerdictCause::NotHeard { node: node.to_owned() })
+}
+
+/// Detects two running members that only a third one connects. Its death would split the farm.
+fn bridged(serving: &[&Member<'_>]) -> Option<VerdictCause> {
+    let is_bridged = |one: &Member<'_>, other: &Member<'_>| {
+        one.name != other.name
+            && one.misses(other)
+            && serving.iter().any(|third| one.hears(third) && third.hears(other))
+    };
+    let unheard = serving.iter().find(|other| serving.iter().any(|one| is_bridged(one, other)))?;
+    Some(VerdictCause::NotHeard { node: unheard.name() })
 }
 
 /// Returns the reason why `member` could not take over another member's clients, or `None` if it
