@@ -103,7 +103,8 @@ impl Mirror {
             true => self.reach.witness || replicated && !self.hands_back,
             // A switchover may need no new generation, so a late copy of its claim can get here.
             false if self.mode.follows() => self.search.lent == Some(claim.generation),
-            false => replicated && peer.reaches_witness && self.are_both_on_record(),
+            // A node that has just booted has not heard the witness yet, so the peer's word counts.
+            false => peer.reaches_witness && self.are_both_current(),
         };
         is_useful && claim.promote && !claim.forced && !mutant::active(Mutant::RoleNotLent)
     }

@@ -64,9 +64,12 @@ impl Mirror {
     /// Returns whether both copies are current, and the witness could tell either node so. The peer
     /// may be stopped.
     pub(super) fn are_both_on_record(&self) -> bool {
-        self.reach.witness
-            && self.restraint == Default::default()
-            && self.shared_generation().is_some()
+        self.reach.witness && self.are_both_current()
+    }
+
+    /// Returns whether both copies are current, and no membership change is under way.
+    pub(super) fn are_both_current(&self) -> bool {
+        self.restraint == Default::default() && self.shared_generation().is_some()
     }
 
     /// Returns whether a lost peer could take over again if the application never comes up here.
