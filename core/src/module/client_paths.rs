@@ -179,7 +179,8 @@ impl PathComparison {
         let others = Vec::from_iter(others.map(|it| it.paths));
         let with = |routes| others.iter().find(|it| it.routes == routes);
         self.disputed = (with(ClientRoutes::Some).and(self.client))
-            .or_else(|| with(ClientRoutes::Asks)?.client);
+            .or_else(|| with(ClientRoutes::Asks)?.client)
+            .or_else(|| with(ClientRoutes::None).filter(|_| self.found.client.is_none())?.client);
         let knocks = others.iter().filter(|it| it.port == own.port).filter_map(|it| it.knock);
         let open = knocks.filter(|it| it.node == node).map(|PortKnock { open, .. }| open).max();
         if let Some(open) = open.filter(|it| self.knock.is_none_or(|known| known.open != *it)) {
