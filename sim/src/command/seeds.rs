@@ -215,7 +215,7 @@ fn explain_failure(limits: &FuzzLimits, seed: u64, property: Property, export: &
     out!("{}", report::excerpt(&report));
     let name = export.join(format!("fail-{property}-{seed}.toml"));
     let text = exported(engine, &shrunk.plan, seed, property, &report);
-    match std::fs::write(&name, text) {
+    match std::fs::create_dir_all(export).and_then(|()| std::fs::write(&name, text)) {
         Ok(()) => outln!("  exported to {}", name.display()),
         Err(error) => eprintln!("  {}: {error}", name.display()),
     }
