@@ -148,6 +148,16 @@ pub struct PathFinding {
     /// A number that changes with this node's firewall and gateways.
     pub settings: Option<u64>,
     pub has_echo: bool,
+    /// How the gateway to the first client has replied, if that client has one.
+    pub gateway: Option<ReplyDelay>,
+}
+
+/// Which of two requests a host has answered. The order goes from good to bad.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum ReplyDelay {
+    Prompt,
+    Late,
+    Silent,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -165,6 +175,16 @@ pub struct Repliers {
 }
 
 impl Repliers {
+    /// Returns the worse of the third host's and the gateway's replies.
+    pub fn worst_delay(self) -> ReplyDelay {
+        let of_third_host = match self.third_host {
+            None => ReplyDelay::Silent,
+            Some(_) if self.is_late => ReplyDelay::Late,
+            Some(_) => ReplyDelay::Prompt,
+        };
+        self.paths.gateway.map_or(of_third_host, |it| it.max(of_third_host))
+    }
+
     pub const fn extent(self) -> ReachExtent {
         match self {
             Self { third_host: Some(_), .. } => ReachExtent::ThirdHost,

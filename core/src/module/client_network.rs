@@ -35,7 +35,7 @@ use crate::{
     ids::{CheckerId, ModuleId, NodeId, OpId},
     machine::Out,
     mutant::{self, Mutant},
-    probe::{AskedHosts, AskedPaths, Finding, Probe, Repliers},
+    probe::{AskedHosts, AskedPaths, Finding, Probe, Repliers, ReplyDelay},
     status::ClientSilence,
     time::Instant,
     wire::message::{ClientReach, LinkQuality, ReachExtent},
@@ -222,9 +222,9 @@ pub(super) struct ReachComparison {
     losses: [u16; 2],
     /// The time of the last of too many losses.
     lossy_at: Option<Instant>,
-    /// Has a bit for each recent probe whose third host has replied late.
+    /// Has a bit for each recent probe whose third host or gateway has replied late.
     late_replies: u16,
-    /// Has a bit for each recent probe whose third host has replied at once.
+    /// Has a bit for each recent probe whose third host and gateway have replied at once.
     prompt_replies: u32,
     probes: u32,
     has_lossless_rival: bool,
@@ -245,7 +245,7 @@ impl ReachComparison {
     pub(super) fn note(&mut self, now: Instant, repliers: Option<Repliers>) {
         let third_host = repliers.and_then(|it| it.third_host).or(self.own.third_host);
         self.own = ClientReach { extent: repliers.map(Repliers::extent), third_host, ..self.own };
-        self.note_delay(repliers.filter(|it| it.third_host.is_some()).map(|it| it.is_late));
+        self.note_delay(repliers.map_or(ReplyDelay::Silent, Repliers::worst_delay));
         self.paths.note(now, &mut self.own.paths, repliers.unwrap_or_default().paths);
         self.lacks_partner = repliers.is_some_and(|it| it.lacks_partner);
         self.lacked.take_if(|lacked| self.own.extent >= Some(*lacked));
@@ -269,10 +269,9 @@ impl ReachComparison {
         }
     }
 
-    /// `is_late` is `None` if no third host has replied.
-    fn note_delay(&mut self, is_late: Option<bool>) {
-        self.late_replies = self.late_replies << 1 | u16::from(is_late == Some(true));
-        self.prompt_replies = self.prompt_replies << 1 | u32::from(is_late == Some(false));
+    fn note_delay(&mut self, delay: ReplyDelay) {
+        self.late_replies = self.late_replies << 1 | u16::from(delay == ReplyDelay::Late);
+        self.prompt_replies = self.prompt_replies << 1 | u32::from(delay == ReplyDelay::Prompt);
         self.probes = self.probes.saturating_add(1);
         let missed = self.probes.min(u16::BITS) - (self.prompt_replies as u16).count_ones();
         self.own.link = match self.late_replies.count_ones() {
@@ -444,14 +443,15 @@ mod tests {
 
     #[test]
     fn a_link_stays_lossy_while_it_loses_both_requests_of_many_probes() {
+        use ReplyDelay::{Late, Prompt, Silent};
         let mut comparison = ReachComparison::default();
-        let mut link_after = |delays: &[Option<bool>], rounds| {
+        let mut link_after = |delays: &[ReplyDelay], rounds| {
             delays.repeat(rounds).into_iter().for_each(|it| comparison.note_delay(it));
             comparison.own.link
         };
-        assert_eq!(link_after(&[Some(true), None], 8), LinkQuality::Lossy);
-        assert_eq!(link_after(&[Some(false), None], 20), LinkQuality::Lossy);
-        assert_eq!(link_after(&[Some(false)], 8), LinkQuality::Unclear);
+        assert_eq!(link_after(&[Late, Silent], 8), LinkQuality::Lossy);
+        assert_eq!(link_after(&[Prompt, Silent], 20), LinkQuality::Lossy);
+        assert_eq!(link_after(&[Prompt], 8), LinkQuality::Unclear);
     }
 
     #[test]

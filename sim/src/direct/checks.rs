@@ -17,7 +17,7 @@ use havre_core::{
     effect::{Command, ModuleCommand, NodeInput, Outcome, ScriptName},
     ids::{CheckerId, OpId, RequestId},
     module::client_network,
-    probe::{AskedHosts, ClientHandshakes, Finding, PathFinding, Probe, Repliers},
+    probe::{AskedHosts, ClientHandshakes, Finding, PathFinding, Probe, Repliers, ReplyDelay},
     wire::message::PortKnock,
 };
 
@@ -127,7 +127,7 @@ impl DirectEngine<'_> {
                 Some(IpAddr::V4(replier)) => Some(replier),
                 _ => None,
             },
-            is_late: self.net.weather(0, host, HostId::C).loss_ppm >= LATE_REPLY_PPM,
+            is_late: self.is_lossy(host, HostId::R),
             lacks_partner: nodes.iter().any(|it| is_partner(*it) && !replies(*it)),
             expects_gateway: true,
             paths: asked.map(|it| self.find_paths(host, it, replies)).unwrap_or_default(),
@@ -144,12 +144,16 @@ impl DirectEngine<'_> {
             self.net.count_blocked_tcp(host, HostId::C);
         }
         for other in third_hosts.into_iter().chain([HostId::W]) {
-            if !self.net.is_open(0, host, other) || repliers.is_late && other == HostId::C {
+            if !self.net.is_open(0, host, other) || self.is_lossy(host, other) {
                 // Count the lost request as a hit of the fault.
                 self.net.send(self.now, 0, host, other);
             }
         }
         Finding::Repliers(repliers)
+    }
+
+    fn is_lossy(&self, host: HostId, other: HostId) -> bool {
+        self.net.weather(0, host, other).loss_ppm >= LATE_REPLY_PPM
     }
 
     fn has_clients(&self, host: HostId) -> bool {
@@ -209,6 +213,11 @@ impl DirectEngine<'_> {
             is_overloaded: false,
             settings: paths.wants_settings.then_some(self.has_firewall(host).into()),
             has_echo: paths.pinged == Some(first) && is_connected,
+            // The link to the first client stands for an uplink, which the third hosts do not use.
+            gateway: (client == Some(first)).then(|| match self.is_lossy(host, HostId::C) {
+                true => ReplyDelay::Late,
+                false => ReplyDelay::Prompt,
+            }),
         }
     }
 

@@ -25,7 +25,7 @@ pub(super) const REPLY_LIMIT: Duration = Duration::from_millis(150);
 /// Switches that inspect ARP may block a port that sends many requests, so one probe asks few hosts
 /// and all modules share its result for [`SHARED_PERIOD`].
 const HOSTS_MAX: usize = 6;
-const SHARED_PERIOD: Duration = Duration::from_secs(1);
+pub(super) const SHARED_PERIOD: Duration = Duration::from_secs(1);
 
 /// While other nodes reply, a node searches for a third host only at this many positions out of
 /// every [`SEARCH_CYCLE`]. That is once in 10 minutes, so that the network stays quiet.
@@ -106,6 +106,12 @@ pub(super) fn probe(asked: &AskedHosts) -> io::Result<Finding> {
     }
     let unable = || Finding::Unable("no other member is on the clients' network".to_owned());
     Ok(first.map_or_else(unable, Finding::Repliers))
+}
+
+/// Returns whether a wait for a reply has ended on time. On an overloaded machine, this thread may
+/// have been too slow to see the reply.
+pub(super) fn has_waited_in_time(began: Instant) -> bool {
+    began.elapsed() < REPLY_LIMIT * 5 / 4
 }
 
 /// Returns the addresses that differ from `own_ip` only in the last byte.
@@ -212,8 +218,7 @@ impl ProbedNetwork {
             if is_enough(repliers) {
                 break;
             }
-            // On an overloaded machine, this thread may have been too slow.
-            has_missed = repliers.third_host.is_none() && began.elapsed() < REPLY_LIMIT * 5 / 4;
+            has_missed = repliers.third_host.is_none() && has_waited_in_time(began);
         }
         if repliers.third_host.is_none() {
             self.position = self.position.wrapping_add(HOSTS_MAX);

@@ -13,13 +13,13 @@ use std::{
 };
 
 use havre_core::{
-    probe::{AskedHosts, ClientHandshakes, PathFinding, Repliers},
+    probe::{AskedHosts, ClientHandshakes, PathFinding, Repliers, ReplyDelay},
     wire::message::PortKnock,
 };
 use havre_runtime::network::knock;
 
 use super::{
-    client_network::REPLY_LIMIT,
+    client_network::{REPLY_LIMIT, SHARED_PERIOD, has_waited_in_time},
     handshakes::{self, HandshakeEnds, HandshakeTimes},
 };
 use crate::network::{
@@ -52,6 +52,8 @@ const FOREIGN_PORTS: [RangeInclusive<u16>; 3] = [22..=22, 9450..=9459, 32_768..=
 pub(super) struct ProbedPaths {
     /// The hosts that have recently replied, with their Ethernet addresses.
     replies: BTreeMap<Ipv4Addr, (Instant, [u8; 6])>,
+    /// The gateway that was last asked, with the time and the result.
+    gateway: Option<(Ipv4Addr, Instant, ReplyDelay)>,
     listen_drops: Option<u64>,
     overloaded_at: Option<Instant>,
 }
@@ -225,6 +227,8 @@ impl ProbedPaths {
         self.replies.retain(|_, (at, _)| at.elapsed() < REPLY_LIFE && !repliers.lacks_partner);
         let paths = &asked.paths;
         let known = &paths.clients;
+        let first = known.first().copied().filter(|_| !repliers.lacks_partner);
+        let gateway = self.ask_gateway(netlink, end, first)?;
         let mut client = self.first_reached(netlink, end, known)?;
         let doubted = paths.named_client.filter(|it| client != Some(*it));
         let lacks_named_client = self.lacked(netlink, end, doubted)?.is_some();
@@ -268,9 +272,31 @@ impl ProbedPaths {
             handshakes,
             is_overloaded: self.is_overloaded(),
             settings: paths.wants_settings.then(|| network_settings(netlink)).transpose()?,
+            gateway,
             has_echo: (paths.pinged.filter(|_| !repliers.lacks_partner))
                 .is_some_and(|it| ping::any_answers(&[it.into()], REPLY_LIMIT * 2)),
         })
+    }
+
+    /// Asks a client's gateway anew, because the third hosts may be nearer than a lossy uplink.
+    fn ask_gateway(
+        &mut self,
+        netlink: &mut Netlink,
+        end: OwnEnd<'_>,
+        client: Option<Ipv4Addr>,
+    ) -> io::Result<Option<ReplyDelay>> {
+        let Some(client) = client else { return Ok(None) };
+        let hop = interface::next_hop(netlink, end.ip, client)?;
+        let Some((_, hop)) = hop.filter(|it| it.0 == end.nic.index && it.1 != client) else {
+            return Ok(None);
+        };
+        if self.gateway.is_none_or(|(asked, at, _)| asked != hop || at.elapsed() > SHARED_PERIOD) {
+            let earlier = self.replies.remove_entry(&hop);
+            let delay = self.ask(end, &[hop])?;
+            self.replies.extend(earlier.filter(|_| delay == ReplyDelay::Silent));
+            self.gateway = Some((hop, Instant::now(), delay));
+        }
+        Ok(self.gateway.map(|it| it.2))
     }
 
     /// Returns the client if it is not reached, unless a route bans it and not its neighbour.
@@ -315,11 +341,12 @@ impl ProbedPaths {
     }
 
     /// Asks hosts twice for their Ethernet addresses, until the first of them has replied.
-    fn ask(&mut self, end: OwnEnd<'_>, hosts: &[Ipv4Addr]) -> io::Result<()> {
+    fn ask(&mut self, end: OwnEnd<'_>, hosts: &[Ipv4Addr]) -> io::Result<ReplyDelay> {
+        let mut delay = ReplyDelay::Prompt;
         let Some(first) = hosts.first().filter(|it| !self.replies.contains_key(it)) else {
-            return Ok(());
+            return Ok(delay);
         };
-        let (socket, mac) = (end.arp_socket()?, end.mac()?);
+        let (socket, mac, began) = (end.arp_socket()?, end.mac()?, Instant::now());
         for _ in 0..2 {
             let silent =
                 BTreeSet::from_iter(hosts.iter().filter(|it| !self.replies.contains_key(it)));
@@ -330,10 +357,13 @@ impl ProbedPaths {
                 self.replies.contains_key(first)
             };
             if socket.receive_until(REPLY_LIMIT, is_last)? {
-                break;
+                return Ok(delay);
+            }
+            if has_waited_in_time(began) {
+                delay = ReplyDelay::Late;
             }
         }
-        Ok(())
+        Ok(ReplyDelay::Silent)
     }
 }
 
@@ -456,6 +486,7 @@ mod tests {
             assert_eq!((found.client, found.port, found.knock), (client, Some(81), knock(1)));
             let found = probe(client, &[80, 82, 84]);
             assert_eq!((found.port, found.knock), (Some(80), knock(2)));
+            assert!(first.gateway.is_none() && found.gateway.is_some(), "{found:?}");
             assert_eq!((found.handshakes.refused, found.settings), (0, first.settings));
 
             // The node's own firewall, a silent loss beyond the gateway, and one with an error.
