@@ -306,6 +306,7 @@ after_start() {
 
 after_stop() {
     while_running
+    note_final_length
 }
 
 before_start() {

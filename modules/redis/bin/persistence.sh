@@ -317,13 +317,26 @@ last_log() {
 }
 
 # The server answers only between two writes, so the length ends with a command. An unchanged note
-# is renewed once a minute, to show that the checker runs.
+# is renewed once a minute, to show that the checker runs. The command $1 may replace that proof.
 note_synced_length() (
     log=$(last_log) && state=$(stat -L -c '%s %.9Y' -- "$log" 2>/dev/null) || exit
     note=$(printf '%s\n' "${state% *} ${log##*/}" "${state#* }")
-    [ "$note" != "$(synced_note -mmin -1)" ] && has_loaded && read_log sync -- &&
+    [ "$note" != "$(synced_note -mmin -1)" ] && "${1:-has_loaded}" && read_log sync -- &&
         say "$note" | as_owner_of "$DATA/." sh -c "$DURABLE_WRITE" "$DATA/$SYNCED"
 )
+
+# Notes the writes that have followed the last check, once the server has ended.
+note_final_length() {
+    look_at_server 2>/dev/null && note_synced_length ends_with_command
+    return 0
+}
+
+# Succeeds if the file `log` has only whole commands after the noted length. A crash may leave less.
+ends_with_command() {
+    old=$(synced_note | head -n 1) size=${state% *} good=0
+    [ "${old#* }" != "${log##*/}" ] || good=${old%% *}
+    [ -n "$old" ] && more=$(measure_from "$good") && [ $((good + more)) = "$size" ]
+}
 
 # Prints that note, if its file passes the tests $1... of find.
 synced_note() {

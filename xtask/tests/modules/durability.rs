@@ -299,6 +299,16 @@ fn redis_accepts_a_log_that_was_cut_by_hand_only_after_a_refusal() {
     assert_notes("redis", &[REDIS_LOG, REDIS_LOSS, steps].join("\n"), "refused, refused, 3");
 }
 
+/// Clients may write between the last check and the server's exit.
+#[test]
+fn redis_notes_the_whole_commands_of_its_log_after_a_stop() {
+    let steps = r#"fill 10 19; check; fill 20 29; kill -KILL "$(cat pid)"; "$BIN/stop_prim"
+        cp "$log" whole; shorten -100; start; cat whole >"$log"; start
+        log=$(echo data/appendonlydir/*incr.aof); check; fill 30 39; kill -KILL "$(cat pid)"
+        printf '*3\r\n$3\r\nset' >>"$log"; "$BIN/stop_prim"; start"#;
+    assert_notes("redis", &[REDIS_LOG, REDIS_LOSS, steps].join("\n"), "refused, 20, 30");
+}
+
 #[test]
 fn redis_rebuilds_a_lost_manifest_unless_a_rewrite_has_left_files_behind() {
     let steps = r#"fill 10 29; check; crash; rm $manifest; start
