@@ -50,6 +50,8 @@ const PERIOD: Duration = Duration::from_secs(2);
 const LASTING: Duration = Duration::from_secs(10);
 /// The verdict changes after this many probes in a row, so a single lost one raises no alarm.
 const SILENCES_MIN: u32 = 2;
+/// The same for a client's gateway, which misses many probes on a link that is only lossy.
+const GATEWAY_SILENCES_MIN: u64 = 5;
 /// Short cuts add up, until this much time has passed without one.
 const STEADY: Duration = Duration::from_secs(30);
 /// The verdict changes if the last [`u16::BITS`] probes have lost everybody, or the partner, this
@@ -218,6 +220,8 @@ pub(super) struct ReachComparison {
     silences: u32,
     /// The same for third hosts, on a network that has a gateway.
     gateway_silences: u32,
+    /// The same for the gateway to a client.
+    client_gateway_silences: u64,
     /// Has a bit for each recent probe that has missed everybody, and the same for the partner.
     losses: [u16; 2],
     /// The time of the last of too many losses.
@@ -246,6 +250,7 @@ impl ReachComparison {
         let third_host = repliers.and_then(|it| it.third_host).or(self.own.third_host);
         self.own = ClientReach { extent: repliers.map(Repliers::extent), third_host, ..self.own };
         self.note_delay(repliers.map_or(ReplyDelay::Silent, Repliers::worst_delay));
+        self.note_gateway(now, repliers.and_then(|it| it.paths.gateway));
         self.paths.note(now, &mut self.own.paths, repliers.unwrap_or_default().paths);
         self.lacks_partner = repliers.is_some_and(|it| it.lacks_partner);
         self.lacked.take_if(|lacked| self.own.extent >= Some(*lacked));
@@ -288,6 +293,15 @@ impl ReachComparison {
         };
     }
 
+    /// A gateway that fails all nodes alike moves nothing, but the verdict must tell of it.
+    fn note_gateway(&mut self, now: Instant, delay: Option<ReplyDelay>) {
+        let is_silent = delay == Some(ReplyDelay::Silent);
+        self.client_gateway_silences = if is_silent { self.client_gateway_silences + 1 } else { 0 };
+        if self.own.link == LinkQuality::Lossy && delay > Some(ReplyDelay::Prompt) {
+            self.lossy_at = Some(now);
+        }
+    }
+
     pub(super) fn silence(&self) -> Option<ClientSilence> {
         let is_silent = self.silences >= SILENCES_MIN;
         match self.cut {
@@ -309,7 +323,10 @@ impl ReachComparison {
         let is_sure = self.is_unsteady() || self.cut.is_some_and(|it| it.probes >= SILENCES_MIN);
         let lossy = "the network of the virtual IP keeps losing packets; check the nodes' cables \
                      and the switches";
-        let other = self.paths.problem().map(PathDeficit::problem).or(self.lossy_at.map(|_| lossy));
+        let dead = "the gateway to the clients does not reply; check the router and the switches";
+        let other = (self.paths.problem().map(PathDeficit::problem))
+            .or(self.lossy_at.map(|_| lossy))
+            .or((self.client_gateway_silences >= GATEWAY_SILENCES_MIN).then_some(dead));
         (self.silence().map(ClientSilence::problem))
             .or_else(|| is_sure.then(|| self.handicap()))
             .or_else(|| other.map(str::to_owned))
@@ -440,6 +457,7 @@ impl ReachComparison {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::probe::PathFinding;
 
     #[test]
     fn a_link_stays_lossy_while_it_loses_both_requests_of_many_probes() {
@@ -452,6 +470,29 @@ mod tests {
         assert_eq!(link_after(&[Late, Silent], 8), LinkQuality::Lossy);
         assert_eq!(link_after(&[Prompt, Silent], 20), LinkQuality::Lossy);
         assert_eq!(link_after(&[Prompt], 8), LinkQuality::Unclear);
+    }
+
+    #[test]
+    fn a_gateway_that_fails_every_node_is_a_problem_and_no_handicap() {
+        use ReplyDelay::{Late, Prompt, Silent};
+        let (mut comparison, mut now) = (ReachComparison::default(), Instant::ZERO);
+        let mut has_problem_after = |delays: &[ReplyDelay], rounds| {
+            for gateway in delays.repeat(rounds) {
+                now = now + PERIOD;
+                let paths = PathFinding { gateway: Some(gateway), ..Default::default() };
+                let third_host = Some(Ipv4Addr::LOCALHOST);
+                comparison.note(now, Some(Repliers { third_host, paths, ..Default::default() }));
+                comparison.compare(now, [comparison.own].into_iter(), None);
+                assert!(!comparison.seems_cut_off());
+            }
+            comparison.problem().is_some()
+        };
+        assert!(!has_problem_after(&[Prompt, Prompt, Prompt, Late], 20));
+        assert!(has_problem_after(&[Late, Silent, Prompt], 4));
+        assert!(!has_problem_after(&[Prompt], 16));
+        assert!(!has_problem_after(&[Silent], 4));
+        assert!(has_problem_after(&[Silent], 1));
+        assert!(!has_problem_after(&[Prompt], 1));
     }
 
     #[test]
