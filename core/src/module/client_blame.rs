@@ -147,6 +147,11 @@ impl ClientBlame {
         }
     }
 
+    /// A lossy link explains them, and the nodes can compare their links without a move.
+    pub(super) fn excuse_lost_replies(&mut self) {
+        self.spell.take_if(|it| it.lost_client.is_some());
+    }
+
     fn pardon_after_pause(&mut self, now: Instant) {
         let count = self.pardons.filter(|(_, at)| now < *at + MEMORY).map_or(0, |it| it.0);
         let pause = PAUSE_MAX.min(FIRST_PAUSE * (1 << count.min(8)));

@@ -250,8 +250,8 @@ impl ReachComparison {
         let third_host = repliers.and_then(|it| it.third_host).or(self.own.third_host);
         self.own = ClientReach { extent: repliers.map(Repliers::extent), third_host, ..self.own };
         self.note_delay(repliers.map_or(ReplyDelay::Silent, Repliers::worst_delay));
-        self.note_gateway(now, repliers.and_then(|it| it.paths.gateway));
         self.paths.note(now, &mut self.own.paths, repliers.unwrap_or_default().paths);
+        self.note_gateway(now, repliers.and_then(|it| it.paths.gateway));
         self.lacks_partner = repliers.is_some_and(|it| it.lacks_partner);
         self.lacked.take_if(|lacked| self.own.extent >= Some(*lacked));
         let is_silent = self.own.extent == Some(ReachExtent::Nobody);
@@ -299,6 +299,7 @@ impl ReachComparison {
         self.client_gateway_silences = if is_silent { self.client_gateway_silences + 1 } else { 0 };
         if self.own.link == LinkQuality::Lossy && delay > Some(ReplyDelay::Prompt) {
             self.lossy_at = Some(now);
+            self.paths.blame.excuse_lost_replies();
         }
     }
 
@@ -457,7 +458,7 @@ impl ReachComparison {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::probe::PathFinding;
+    use crate::probe::{ClientHandshakes, PathFinding};
 
     #[test]
     fn a_link_stays_lossy_while_it_loses_both_requests_of_many_probes() {
@@ -479,7 +480,11 @@ mod tests {
         let mut has_problem_after = |delays: &[ReplyDelay], rounds| {
             for gateway in delays.repeat(rounds) {
                 now = now + PERIOD;
-                let paths = PathFinding { gateway: Some(gateway), ..Default::default() };
+                let lost_client = Some(Ipv4Addr::LOCALHOST).filter(|_| delays.len() == 3);
+                let lost = lost_client.iter().count();
+                let handshakes = ClientHandshakes { lost, lost_client, ..Default::default() };
+                let paths =
+                    PathFinding { gateway: Some(gateway), handshakes, ..Default::default() };
                 let third_host = Some(Ipv4Addr::LOCALHOST);
                 comparison.note(now, Some(Repliers { third_host, paths, ..Default::default() }));
                 comparison.compare(now, [comparison.own].into_iter(), None);
