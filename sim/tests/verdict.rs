@@ -459,6 +459,15 @@ fn a_node_that_has_given_up_a_crash_loop_does_not_protect() {
 }
 
 #[test]
+fn an_old_failed_start_on_the_secondary_is_not_why_the_application_is_down() {
+    let mut pair = watched_pair("process");
+    report_failed_drill(&mut pair, B);
+    pair.play("script = 'a', fault = 'start hangs'\norder = 'a', do = 'restart'");
+    pair.run_ms(2_000);
+    assert_verdict!(verdict(&pair, &[A, B]), NotRunning, Cause::Changing { .. });
+}
+
+#[test]
 fn a_failed_drill_outlives_a_reboot_and_a_start_that_is_shorter_than_a_drill() {
     let mut pair = watched_pair("process");
     report_failed_drill(&mut pair, B);

@@ -269,7 +269,9 @@ pub(super) fn standstill(members: &[&Member<'_>]) -> VerdictCause {
     }
     // A secondary can be in sync while the application is still starting on the primary.
     let is_busy = members.iter().map(|it| it.shown != Some((State::Second, Phase::Ready)));
-    let worst =
-        obstacles.into_iter().zip(is_busy).rev().max_by_key(|(it, busy)| (it.rank(), *busy));
+    // An earlier failed start on such a secondary keeps nothing from running.
+    let matters = |it: &VerdictCause, busy| busy || !matches!(it, VerdictCause::StartFailed { .. });
+    let worst = (obstacles.into_iter().zip(is_busy).rev())
+        .max_by_key(|(it, busy)| (matters(it, *busy), it.rank(), *busy));
     worst.map_or(VerdictCause::AllStopped, |(cause, _)| cause)
 }

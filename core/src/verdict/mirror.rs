@@ -195,7 +195,7 @@ fn weakness(primary: &Member<'_>, other: &Member<'_>) -> Option<VerdictCause> {
     }
     let trusted = mutant::active(Mutant::VerdictTrustsInconsistentCopy);
     // A slow resync or a silent witness may only be a symptom of a broken network interface.
-    let unreachable = [other, primary].into_iter().find_map(|member| {
+    let unreachable = [primary, other].into_iter().find_map(|member| {
         let problem = member.safeguards()?.address_problem.clone()?;
         Some(VerdictCause::Trouble { node: member.name(), problem })
     });
