@@ -167,6 +167,9 @@ pub struct TakeoverFailure {
     pub script: Option<String>,
     /// The reason why the data path could not be opened.
     pub data_path: Option<String>,
+    /// Whether a start script has found the data damaged since the application last started.
+    #[serde(default)]
+    pub has_damaged_data: bool,
 }
 
 /// The state of the application. A restarted daemon uses this state to decide whether it may adopt
@@ -194,7 +197,11 @@ impl ModuleRecord {
             unflushed: false,
             editions: Editions { own: 0, peer: 0 },
             application: ApplicationCondition::Started,
-            takeover_failure: TakeoverFailure { script: None, data_path: None },
+            takeover_failure: TakeoverFailure {
+                script: None,
+                data_path: None,
+                has_damaged_data: false,
+            },
             unfinished: UnfinishedWork { stop: false, failback: false, other_witness: None },
         }
     }

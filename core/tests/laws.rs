@@ -186,6 +186,7 @@ fn summary() -> impl Strategy<Value = MirrorSummary> {
             retired_under: b[5].then_some(7),
             fitness: b[6].then_some(havre_core::wire::message::ServingFitness {
                 start: if b[0] { StartOutlook::Good } else { StartOutlook::Doubtful },
+                has_damaged_data: b[3],
                 has_room: b[1],
                 reaches_witness: b[2],
                 witness: None,

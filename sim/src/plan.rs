@@ -140,6 +140,8 @@ pub enum ScriptFault {
     Hang,
     /// The script exits with an error.
     Fail,
+    /// The start script refuses the data as damaged.
+    FindDamage,
 }
 
 /// A change to something that a checker monitors.

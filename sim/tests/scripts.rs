@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use havre_core::{
     config::module::StartFailure,
-    effect::{Command, ModuleCommand, ScriptName},
+    effect::{Command, ModuleCommand, ScriptName, VolumeRequest},
     status::Phase,
 };
 use havre_sim::{
@@ -189,4 +189,46 @@ fn a_shutdown_during_a_failing_start_waits_for_the_failback_and_brings_no_retry(
     w.ask(B, Command::Module { module: MODULE, command: ModuleCommand::Shutdown });
     w.play("expect = 'b STOP', within = '30s'\ncut = 'b | others'");
     w.play("expect = 'a ALONE Ready', within = '15s'\nhold = 'b STOP', for = '60s'");
+}
+
+/// Starts both nodes after `a` has written alone, with `fault` in the start of `a`. Returns for
+/// each resync of `b` whether it quarantines.
+fn resyncs_beside(fault: &str, policy: Policy, later: &str) -> Vec<bool> {
+    let mut setup = ClusterSetup { script_us: (2_000_000, 3_000_000), ..mirror(policy) };
+    setup.restart_limit.on_start_failure = StartFailure::Stop;
+    let mut w = TestCluster::new(setup);
+    w.play(&format!(
+        r#"
+        order = "a", do = "prim"
+        order = "b", do = "start"
+        expect = "a PRIM Ready", within = "60s"
+        load = "on"
+        order = "b", do = "stop"
+        after = "20s", order = "a", do = "stop"
+        expect = "a STOP NotReady", within = "30s"
+        script = "a", fault = "{fault}", times = 99
+        "#
+    ));
+    let since = w.mark();
+    w.play(&format!("order = 'a', do = 'start'\n{later}\norder = 'b', do = 'start'"));
+    w.run_ms(60_000);
+    let quarantines = |(_, fact): &(_, Fact)| match fact {
+        Fact::VolumeCommanded(B, VolumeRequest::Follow { quarantine_as, .. }) => {
+            Some(quarantine_as.is_some())
+        }
+        _ => None,
+    };
+    w.timeline()[since..].iter().filter_map(quarantines).collect()
+}
+
+#[test]
+fn an_outdated_copy_is_quarantined_if_the_start_finds_the_current_one_damaged() {
+    let after_a_reboot = "after = '30s', power_cut = 'a'\nafter = '1s', power_on = 'a'";
+    for policy in [Policy::None, Policy::Lease] {
+        for later in ["load = 'off'", "after = '30s', load = 'off'", after_a_reboot] {
+            let first = |fault| resyncs_beside(fault, policy, later).first().copied();
+            assert_eq!(first("start finds damage"), Some(true), "{policy:?}, {later}");
+            assert_eq!(first("start fails"), Some(false), "{policy:?}, {later}");
+        }
+    }
 }

@@ -225,7 +225,7 @@ pub trait ModuleKind {
     /// Called before a script starts.
     fn script_begins(&mut self, _: ScriptName) {}
     /// Called after a script has ended.
-    fn script_ended(&mut self, _: ScriptName, _ok: bool) {}
+    fn script_ended(&mut self, _: ScriptName, _: &ScriptEnd) {}
     /// Called when a start is abandoned because a start script failed or was killed.
     fn start_given_up(&mut self) {}
     /// Called when the virtual IPs cannot be added.
@@ -464,7 +464,7 @@ pub trait ModuleKind {
             // Halt the procedure. The checks count the failure and decide how to react.
             runner.halted = Some(name.file_name());
         }
-        self.script_ended(name, ok);
+        self.script_ended(name, end);
     }
 
     /// Replies to an administrator's command, and carries the command out unless it is refused.

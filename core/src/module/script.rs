@@ -13,6 +13,8 @@ use crate::{
 
 /// The default timeout for stop scripts. The element `<user>` can override it.
 const STOP_LIMIT: Duration = Duration::from_secs(300);
+/// How `start_prim` ends if it refuses damaged data. The code is `EX_DATAERR` of `sysexits.h`.
+pub const DAMAGED_DATA: ScriptEnd = ScriptEnd::Exited(65);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct ScriptSettings {

@@ -284,6 +284,8 @@ impl MirrorSummary {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServingFitness {
     pub start: StartOutlook,
+    /// Whether the sender's start script has found the data damaged.
+    pub has_damaged_data: bool,
     /// Whether the sender's data disks have free space.
     pub has_room: bool,
     pub reaches_witness: bool,

@@ -328,7 +328,11 @@ impl ScenarioRun<'_> {
         times: u32,
     ) -> Result<()> {
         let kind = if kind == ScriptKind::Start { "start" } else { "stop" };
-        let word = if fault == ScriptFault::Hang { "hang\n" } else { "fail\n" };
+        let word = match fault {
+            ScriptFault::Hang => "hang\n",
+            ScriptFault::Fail => "fail\n",
+            ScriptFault::FindDamage => "damage\n",
+        };
         let path = self.stage.user_var(host).join(format!("fault-{kind}"));
         let mut file = fs::File::options().create(true).append(true).open(&path)?;
         for _ in 0..times {

@@ -49,6 +49,7 @@ take() {
     case $fault in
         hang) while [ ! -e "$SAFEUSERVAR/release" ]; do sleep 0.1; done ;;
         fail) exit 1 ;;
+        damage) exit 65 ;;
     esac
 }
 "#;

@@ -402,13 +402,18 @@ refuse_damage() {
     as_owner_of "$DATA/." touch -- "$DATA/$DAMAGED"
     touch -- "$REFUSED" && in_time sync -- "$REFUSED" "${REFUSED%/*}"
     fail "$1, where writes may have been acknowledged. If the other node's copy is damaged too," \
-        "stop the module, and restore a backup${2:+ or give those writes up: $2}"
+        "stop the module, and restore the files from that node's quarantine or from a" \
+        "backup${2:+, or give those writes up: $2}"
+}
+
+has_refused_data() {
+    [ -e "$REFUSED" ]
 }
 
 # A resync skips the damage, because nothing has marked it as dirty. A mark at the refusal could
 # send the damage to the other node, so the repair waits until this node is SECOND (exit code 4).
 repair_refused_copy() {
-    [ -e "$REFUSED" ] && { in_time "$SAFEBIN/havre" state -q; [ $? = 4 ]; } || return 0
+    has_refused_data && { in_time "$SAFEBIN/havre" state -q; [ $? = 4 ]; } || return 0
     # A comparison may take longer than a confcheck may.
     { flock -n "$REFUSED" "$SAFEBIN/havre" verify --repair && rm -f -- "$REFUSED"; } \
         >/dev/null 2>&1 &

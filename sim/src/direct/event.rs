@@ -1,7 +1,7 @@
 //! The events in the direct engine's queue, and the inputs that they deliver to hosts.
 
 use havre_core::{
-    effect::{AddressRequest, ModuleCommand, Outcome, ScriptCall, VolumeEvent},
+    effect::{AddressRequest, ModuleCommand, Outcome, ScriptCall, ScriptEnd, VolumeEvent},
     filter::FilterRequest,
     ids::{CheckerId, OpId},
     time::Instant,
@@ -206,5 +206,5 @@ pub(super) enum SimulatedEvent {
 pub(super) struct RunningScript {
     pub(super) op: OpId,
     pub(super) call: ScriptCall,
-    pub(super) fails: bool,
+    pub(super) failure: Option<ScriptEnd>,
 }

@@ -7,6 +7,7 @@ use havre_core::{
     effect::{AddressRequest, Outcome, ScriptCall, ScriptEnd, ScriptName},
     filter::{FilterRequest, FilterTable},
     ids::{ModuleId, OpId},
+    module::script::DAMAGED_DATA,
     time::Instant,
 };
 
@@ -142,8 +143,12 @@ impl DirectEngine<'_> {
             // Havre expects `prestart` to stop any application left over from an earlier run.
             self.app_stops(host, "by prestart");
         }
-        let fails = fault == Some(ScriptFault::Fail);
-        self.machines[host.index()].os.scripts.push(RunningScript { op, call, fails });
+        let failure = match fault {
+            Some(ScriptFault::Fail) => Some(ScriptEnd::Exited(1)),
+            Some(ScriptFault::FindDamage) => Some(DAMAGED_DATA),
+            Some(ScriptFault::Hang) | None => None,
+        };
+        self.machines[host.index()].os.scripts.push(RunningScript { op, call, failure });
     }
 
     /// Handles the exit of a script.
@@ -156,15 +161,15 @@ impl DirectEngine<'_> {
         if name == start {
             // Even a failed start script leaves its processes running.
             os.app = ApplicationState::Runs;
-        } else if name == stop && !script.fails {
+        } else if name == stop && script.failure.is_none() {
             os.has_guest = false;
             self.app_stops(host, "by its stop script");
         }
-        if !script.fails {
+        if script.failure.is_none() {
             self.application_started(host, script.call.name);
         }
-        let (end, how) = if script.fails {
-            (ScriptEnd::Exited(1), "failed")
+        let (end, how) = if let Some(failure) = script.failure {
+            (failure, "failed")
         } else if name == start || name == stop || name == ScriptName::Prestart {
             (ScriptEnd::Exited(0), "ended")
         } else {

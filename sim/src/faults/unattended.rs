@@ -195,7 +195,9 @@ fn add(
     match trouble {
         SiteTrouble::StartsFail => {
             let kind = draw.pick(&[ScriptKind::Start, ScriptKind::Start, ScriptKind::Prestart]);
-            let (fault, times) = (ScriptFault::Fail, draw.between(1, 4) as u32);
+            let times = draw.between(1, 4) as u32;
+            let finds_damage = kind == ScriptKind::Start && times == 3;
+            let fault = if finds_damage { ScriptFault::FindDamage } else { ScriptFault::Fail };
             after(Duration::ZERO, PlanAction::Script { who: nodes, kind, fault, times });
         }
         SiteTrouble::Crashes => {

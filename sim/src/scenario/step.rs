@@ -88,9 +88,10 @@ pub(super) const PROTOCOLS: [(&str, LinkProtocol); 2] =
     [("tcp", LinkProtocol::Tcp), ("udp", LinkProtocol::Udp)];
 
 /// The names of the script faults.
-pub(super) const SCRIPT_FAULTS: [(&str, (ScriptKind, ScriptFault)); 8] = [
+pub(super) const SCRIPT_FAULTS: [(&str, (ScriptKind, ScriptFault)); 9] = [
     ("start hangs", (ScriptKind::Start, ScriptFault::Hang)),
     ("start fails", (ScriptKind::Start, ScriptFault::Fail)),
+    ("start finds damage", (ScriptKind::Start, ScriptFault::FindDamage)),
     ("stop hangs", (ScriptKind::Stop, ScriptFault::Hang)),
     ("stop fails", (ScriptKind::Stop, ScriptFault::Fail)),
     ("prestart hangs", (ScriptKind::Prestart, ScriptFault::Hang)),

@@ -244,10 +244,11 @@ fn redis_leaves_damaged_acknowledged_writes_to_the_other_nodes_copy() {
         zeros 512 | spoil 512; start; cat whole >"$log"
         # The server takes a length beyond the end for a torn write, and would cut the file itself.
         printf 9 | spoil $(($(grep -abo key27 whole | cut -d : -f 1) + 8)); start
+        "$BIN/start_prim" || note $?
         # The other node has the intact copy. Its new file replaces the damaged one on both nodes.
         cat whole >"$log"; start; [ -e "$log" ] || note replaced"#;
-    let expected = "refused after byte 2531, refused after byte 419, refused after byte 2267, 20, \
-                    replaced";
+    let expected = "refused after byte 2531, refused after byte 419, refused after byte 2267, 65, \
+                    20, replaced";
     assert_notes("redis", &[REDIS_LOG, steps].join("\n"), expected);
 }
 

@@ -179,6 +179,7 @@ impl Mirror {
     pub(super) fn fitness(&self) -> ServingFitness {
         ServingFitness {
             start: self.start_outlook(),
+            has_damaged_data: self.takeover_failure.has_damaged_data,
             has_room: self.storage.lack_of_room().is_none(),
             reaches_witness: self.reach.witness,
             witness: self.reach.sighting,

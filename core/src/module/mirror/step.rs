@@ -7,7 +7,7 @@ use super::{
 };
 use crate::{
     checks::ModuleCall,
-    effect::{Effect, ModuleCommand, Outcome, ScriptName, VolumeRequest},
+    effect::{Effect, ModuleCommand, Outcome, ScriptEnd, ScriptName, VolumeRequest},
     event::{Actor, EventKind, ModuleAction},
     generation::{CopyState, Generation},
     ids::OpId,
@@ -16,7 +16,7 @@ use crate::{
         procedure::{self, StopGoal},
         record::RecordChange,
         runner::{ModuleKind, ProcedureRunner},
-        script::ScriptSettings,
+        script::{self, ScriptSettings},
         sequence::{Awaited, Goal, ProcedureStep, RunningProcedure},
     },
     quorum::{self, policy::PolicyKind},
@@ -168,7 +168,11 @@ impl ModuleKind for Mirror {
         self.is_stop_owed |= name == ScriptName::StartPrim;
     }
 
-    fn script_ended(&mut self, name: ScriptName, ok: bool) {
+    fn script_ended(&mut self, name: ScriptName, end: &ScriptEnd) {
+        let (ok, _) = script::outcome(end);
+        if name == ScriptName::StartPrim && (ok || *end == script::DAMAGED_DATA) {
+            self.takeover_failure.has_damaged_data = !ok && self.runner.halted.is_some();
+        }
         // A restart may stop only some of the services, so its `stop_prim` does not prove that the
         // whole application has stopped.
         let is_restart = matches!(self.mode, MirrorMode::Restarting { .. });

@@ -52,6 +52,7 @@ fn heartbeat() -> Message {
         retired_under: Some(9),
         fitness: Some(crate::wire::message::ServingFitness {
             start: crate::wire::message::StartOutlook::Good,
+            has_damaged_data: false,
             has_room: false,
             reaches_witness: true,
             witness: Some(crate::wire::message::WitnessSighting { run: 0x0102_0304, replies: 2 }),
@@ -197,7 +198,7 @@ fn versions_2_and_3_only_append_fields_to_the_summaries_of_heartbeats() {
     assert_eq!(VERSION_NEWEST, 3);
     for (version, tail, farm_tail) in [
         (2, "010706", ""),
-        (3, "010706010100010102000000000000000001fc04030201020109", "00000000000000000000"),
+        (3, "01070601010000010102000000000000000001fc04030201020109", "00000000000000000000"),
     ] {
         let found =
             Vec::from_iter(samples().iter().map(|it| hex(&encode(version, it).expect("small"))));
