@@ -1,6 +1,9 @@
 //! Finds unused names in a quarantine folder, and makes durable copies of files.
 
-use std::io::{self, ErrorKind};
+use std::{
+    io::{self, ErrorKind},
+    sync::Arc,
+};
 
 use havre_core::replication::record::{Location, RenameMode};
 
@@ -39,10 +42,13 @@ impl QuarantinePlace {
     ) -> io::Result<Self> {
         let (parent, name) = entry.split().ok_or(ErrorKind::InvalidInput)?;
         let above = parent.path.split(|byte| *byte == b'/').filter(|part| !part.is_empty());
-        let dir = housekeeping::ensure(&**places.root(entry.root)?)?;
-        let mut place = Self { dir, location: Location::new(entry.root, HOUSEKEEPING) };
-        for part in [DIVERGED, folder].into_iter().chain(above) {
-            place = place.enter(part)?;
+        let mut original = Arc::clone(places.root(entry.root)?);
+        let dir = housekeeping::ensure(&*original)?;
+        let top = Self { dir, location: Location::new(entry.root, HOUSEKEEPING) };
+        let mut place = top.enter(DIVERGED, None)?.enter(folder, Some(&*original))?;
+        for part in above {
+            original = original.open(part, OpenFor::Entries)?;
+            place = place.enter(part, Some(&*original))?;
         }
         for name in versions(name) {
             if found(place.dir.status(&name))?.is_none() {
@@ -56,11 +62,11 @@ impl QuarantinePlace {
         (&*self.dir, self.location.path.rsplit(|byte| *byte == b'/').next().unwrap_or_default())
     }
 
-    fn enter(self, name: &[u8]) -> io::Result<Self> {
+    fn enter(self, name: &[u8], original: Option<&dyn FileHandle>) -> io::Result<Self> {
         for name in versions(name) {
             // If the name cannot be opened as a directory, a file was quarantined under that name
             // earlier. Try the next version of the name.
-            if let Some(dir) = found(open_or_create(&*self.dir, &name))? {
+            if let Some(dir) = found(open_or_create(&*self.dir, &name, original))? {
                 return Ok(Self { dir, location: self.location.join(&name) });
             }
         }
@@ -75,10 +81,20 @@ fn versions(name: &[u8]) -> impl Iterator<Item = Vec<u8>> {
 }
 
 /// Opens a directory, and creates it if necessary. A new directory is made durable before anything
-/// is moved into it.
-fn open_or_create(parent: &dyn FileHandle, name: &[u8]) -> io::Result<Handle> {
+/// is moved into it. It gets the owner and mode of its `original`, so that `cp -a` restores those.
+fn open_or_create(
+    parent: &dyn FileHandle,
+    name: &[u8],
+    original: Option<&dyn FileHandle>,
+) -> io::Result<Handle> {
     if found(parent.status(name))?.is_none() {
         parent.make(name, NewEntry::Directory)?;
+        if let Some(original) = original {
+            let wanted = original.status(ITSELF)?.attributes;
+            // The files matter more than these, which a daemon without root may be unable to set.
+            let _ = parent.set_owner(name, Some(wanted.uid), Some(wanted.gid));
+            let _ = parent.set_mode(name, wanted.mode | 0o700);
+        }
         parent.sync()?;
     }
     parent.open(name, OpenFor::Entries)

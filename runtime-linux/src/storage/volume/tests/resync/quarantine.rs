@@ -50,6 +50,29 @@ fn a_file_is_quarantined_by_renaming_even_if_its_beginning_is_equal() {
     }
 }
 
+/// Otherwise `cp -a` from the quarantine would lock the application out of its own folders.
+#[test]
+fn the_folders_of_the_quarantine_have_the_permissions_of_their_originals() {
+    let mut it = Pair::new();
+    for (folder, text) in [(it.source("log"), "new"), (it.target("log"), "old")] {
+        fs::create_dir(&folder).expect("mkdir");
+        fs::write(folder.join("file"), text).expect("write");
+    }
+    let modes = [("", 0o751), ("log", 0o775)];
+    for (name, mode) in modes {
+        for path in [it.source(name), it.target(name)] {
+            fs::set_permissions(path, fs::Permissions::from_mode(mode)).expect("chmod");
+        }
+    }
+    it.quarantine(ReplicatedFiles::default());
+    it.copy(&everything());
+    let mode_of = |path: &Path| fs::metadata(path).expect("it exists").mode() & 0o7777;
+    for (name, mode) in modes {
+        assert_eq!(mode_of(&it.target(KEPT).join(name)), mode, "{name}");
+    }
+    assert_eq!(mode_of(&it.target(".havre")), 0o700);
+}
+
 #[test]
 fn equal_files_and_files_from_the_primary_are_not_quarantined_when_they_change_later() {
     // Only root can read a file while it is being rewritten.
