@@ -98,9 +98,11 @@ impl ClientBlame {
         AskedPaths { wants_settings: self.spell.is_some(), pinged, ..AskedPaths::default() }
     }
 
-    pub(super) fn note(&mut self, now: Instant, found: PathFinding) {
+    /// One lost client is enough if only this node `lacks_echo`, because its line is then good.
+    pub(super) fn note(&mut self, now: Instant, found: PathFinding, lacks_echo: bool) {
         let handshakes = found.handshakes;
-        if handshakes.has_accepted && !handshakes.are_lost() {
+        let are_lost = handshakes.are_lost() || lacks_echo && handshakes.lost > 0;
+        if handshakes.has_accepted && !are_lost {
             self.spell = None;
         }
         let has_changed = self.spell.as_mut().is_some_and(|it| {
@@ -110,7 +112,7 @@ impl ClientBlame {
             let differs = |settings| *it.settings.get_or_insert(settings) != settings;
             found.settings.is_some_and(differs) || is_back
         });
-        let lost_client = handshakes.lost_client.filter(|_| handshakes.are_lost());
+        let lost_client = handshakes.lost_client.filter(|_| are_lost);
         if (lost_client.is_some() || handshakes.are_turned_away()) && !found.is_overloaded {
             let spell = self.spell.get_or_insert(FailingSpell::begin(now));
             (spell.last, spell.probes) = (now, spell.probes.saturating_add(1));
@@ -198,7 +200,7 @@ mod tests {
             for _ in 0..seconds / 2 {
                 self.seconds += 2;
                 now = Instant::ZERO + Duration::from_secs(self.seconds);
-                self.blame.note(now, found);
+                self.blame.note(now, found, false);
                 self.blame.hear(now, 1, self.are_others_bad);
             }
             self.blame.bars_node(now, self.are_others_bad)

@@ -153,16 +153,19 @@ impl PathComparison {
         self.note_echo(found);
         self.found = found;
         self.client = found.client.or(self.named).or(self.client);
+        // The nodes then ping the lost client, which shows whether its own line is bad.
+        let lost_client = found.handshakes.lost_client.filter(|it| Some(*it) != self.client);
         (own.routes, own.client) = match found {
             PathFinding { client: None, .. } => (ClientRoutes::None, self.client),
             PathFinding { lacks_named_client: true, .. } => (ClientRoutes::Some, self.client),
             PathFinding { stranded_client: client @ Some(_), .. } => (ClientRoutes::Asks, client),
+            _ if lost_client.is_some() => (ClientRoutes::Asks, lost_client),
             _ if self.echoing == self.client => (ClientRoutes::Echoes, self.client),
             _ => (ClientRoutes::All, self.client),
         };
         own.port = found.port.or(own.port);
         own.knock = found.knock;
-        self.blame.note(now, found);
+        self.blame.note(now, found, self.has_lasted(self.lacks_echo_since));
         if let Some(knock) = self.knock.as_mut().filter(|_| found.handshakes.has_accepted) {
             knock.has_accepted_clients |= now >= knock.since + REPORT_DELAY;
         }
@@ -315,6 +318,39 @@ mod tests {
         assert_eq!(problem_after(ClientRoutes::Echoes, true, false), None);
         assert_eq!(problem_after(ClientRoutes::Echoes, false, true), None);
         assert_eq!(problem_after(ClientRoutes::Echoes, false, false), None);
+    }
+
+    #[test]
+    fn one_lost_client_among_served_ones_moves_the_application_if_only_the_other_node_reaches_it() {
+        let [near, far] = [1, 2].map(|it| Ipv4Addr::new(10, 2, 0, it));
+        for is_reached_by_other in [true, false] {
+            let (mut nodes, mut now) = ([(PathComparison::default(), reach()); 2], Instant::ZERO);
+            for round in 0..90 {
+                now += Duration::from_secs(1);
+                let (serves, other) = (round % 2 == 0, nodes[1 - round % 2].1);
+                let (paths, own) = &mut nodes[round % 2];
+                let asked = paths.asked();
+                let is_lost = serves && round > 10;
+                let found = PathFinding {
+                    client: asked.clients.first().copied().or(serves.then_some(near)),
+                    has_echo: asked.pinged == Some(near) || !serves && is_reached_by_other,
+                    knock: Some(PortKnock { node: NodeId(0), open: 1 }),
+                    handshakes: ClientHandshakes {
+                        has_accepted: serves,
+                        former: 2,
+                        lost: is_lost.into(),
+                        lost_client: is_lost.then_some(far),
+                        ..Default::default()
+                    },
+                    ..Default::default()
+                };
+                paths.note(now, &mut own.paths, found);
+                paths.hear_knocks(now, &mut own.paths, NodeId(0), [other].into_iter());
+                paths.compare(now, *own, &[other]);
+            }
+            let expected = [is_reached_by_other.then_some(PathDeficit::Replies), None];
+            assert_eq!(nodes.map(|(it, _)| it.handicap(false)), expected);
+        }
     }
 
     /// Returns the handicaps and problems of two nodes that reach the clients with these numbers.
