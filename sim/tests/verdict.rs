@@ -302,6 +302,19 @@ fn a_pair_is_not_protected_until_a_failed_stop_has_succeeded() {
 }
 
 #[test]
+fn a_lone_node_on_a_single_network_reports_its_dead_gateway() {
+    let mut w = TestCluster::pair(ClusterSetup { unattended: true, ..mirror(Policy::Lease) });
+    w.play("power_cut = 'b'\nexpect = 'a ALONE Ready', within = '15s'\ncut = 'a | r'");
+    for (step, expected) in
+        [("cut = 'a | c'", Protection::Unknown), ("heal = 'all'", Protection::Unprotected)]
+    {
+        w.play(step);
+        w.run_ms(10_000);
+        assert_eq!(verdict(&w, &[A]).protection, expected, "{step}");
+    }
+}
+
+#[test]
 fn a_network_of_clients_that_is_dead_for_both_nodes_ends_the_protection() {
     let mut w = TestCluster::pair(ClusterSetup {
         nets: 2,

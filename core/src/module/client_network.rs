@@ -175,18 +175,30 @@ impl ClientNetworkProbes {
         op == self.op()
     }
 
-    /// Returns `None` if the probe shows nothing.
-    pub(super) fn completed(&mut self, now: Instant, outcome: &Outcome) -> Option<Repliers> {
+    pub(super) fn completed(&mut self, now: Instant, outcome: &Outcome) -> ProbedReach {
         self.next = Some(now + PERIOD);
-        let Outcome::Probed(Finding::Repliers(repliers)) = *outcome else { return None };
+        let Outcome::Probed(Finding::Repliers(repliers)) = *outcome else {
+            return ProbedReach::default();
+        };
+        let lacks_third_hosts = repliers.expects_gateway && repliers.third_host.is_none();
         if !self.has_one_network {
-            return Some(repliers);
+            return ProbedReach { repliers: Some(repliers), lacks_third_hosts };
         }
         // With one network, the heartbeats themselves reveal a lost node.
         let has_all_nodes = repliers.has_node && !repliers.lacks_partner;
-        (has_all_nodes || repliers.third_host.is_some())
-            .then_some(Repliers { lacks_partner: false, ..repliers })
+        let repliers = (has_all_nodes || repliers.third_host.is_some())
+            .then_some(Repliers { lacks_partner: false, ..repliers });
+        ProbedReach { repliers, lacks_third_hosts }
     }
+}
+
+/// The result of one probe.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct ProbedReach {
+    /// `None` if the probe shows nothing that the nodes could compare.
+    repliers: Option<Repliers>,
+    /// Whether no third host has replied, although the network has a gateway.
+    lacks_third_hosts: bool,
 }
 
 /// A time in which this node is worse off than another.
@@ -246,7 +258,8 @@ pub(super) struct ReachComparison {
 }
 
 impl ReachComparison {
-    pub(super) fn note(&mut self, now: Instant, repliers: Option<Repliers>) {
+    pub(super) fn note(&mut self, now: Instant, reach: ProbedReach) {
+        let ProbedReach { repliers, lacks_third_hosts } = reach;
         let third_host = repliers.and_then(|it| it.third_host).or(self.own.third_host);
         self.own = ClientReach { extent: repliers.map(Repliers::extent), third_host, ..self.own };
         self.note_delay(repliers.map_or(ReplyDelay::Silent, Repliers::worst_delay));
@@ -256,12 +269,8 @@ impl ReachComparison {
         self.lacked.take_if(|lacked| self.own.extent >= Some(*lacked));
         let is_silent = self.own.extent == Some(ReachExtent::Nobody);
         self.silences = if is_silent { self.silences.saturating_add(1) } else { 0 };
-        self.gateway_silences = match repliers {
-            Some(Repliers { expects_gateway: true, third_host: None, .. }) => {
-                self.gateway_silences.saturating_add(1)
-            }
-            _ => 0,
-        };
+        self.gateway_silences =
+            if lacks_third_hosts { self.gateway_silences.saturating_add(1) } else { 0 };
         let are_lost = [is_silent, self.lacks_partner];
         for ((bits, is_lost), min) in self.losses.iter_mut().zip(are_lost).zip(LOSSES_MIN) {
             *bits = *bits << 1 | u16::from(is_lost);
@@ -305,14 +314,14 @@ impl ReachComparison {
 
     pub(super) fn silence(&self) -> Option<ClientSilence> {
         let is_silent = self.silences >= SILENCES_MIN;
+        let lacks_gateway = self.gateway_silences >= SILENCES_MIN
+            || self.client_gateway_silences >= GATEWAY_SILENCES_MIN;
         match self.cut {
             // Some clients get through for as long as some replies do.
             _ if self.own.link == LinkQuality::Lossy && self.late_replies as u8 != 0 => None,
             _ if self.lacked.is_some() => Some(ClientSilence::ThisNode),
             None if self.paths.blame.serves_nobody() => Some(ClientSilence::Blocked),
-            None if self.is_alone && self.gateway_silences >= SILENCES_MIN => {
-                Some(ClientSilence::Gateway)
-            }
+            None if self.is_alone && lacks_gateway => Some(ClientSilence::Gateway),
             None => is_silent.then_some(ClientSilence::AllNodes),
             Some(cut) => (cut.rival > self.own.extent && (is_silent || cut.probes >= SILENCES_MIN))
                 .then_some(ClientSilence::ThisNode),
@@ -486,7 +495,8 @@ mod tests {
                 let paths =
                     PathFinding { gateway: Some(gateway), handshakes, ..Default::default() };
                 let third_host = Some(Ipv4Addr::LOCALHOST);
-                comparison.note(now, Some(Repliers { third_host, paths, ..Default::default() }));
+                let repliers = Some(Repliers { third_host, paths, ..Default::default() });
+                comparison.note(now, ProbedReach { repliers, lacks_third_hosts: false });
                 comparison.compare(now, [comparison.own].into_iter(), None);
                 assert!(!comparison.seems_cut_off());
             }
@@ -498,6 +508,10 @@ mod tests {
         assert!(!has_problem_after(&[Silent], 4));
         assert!(has_problem_after(&[Silent], 1));
         assert!(!has_problem_after(&[Prompt], 1));
+
+        assert!(has_problem_after(&[Silent], 5) && comparison.silence().is_none());
+        comparison.compare(now, std::iter::empty(), None);
+        assert_eq!(comparison.silence(), Some(ClientSilence::Gateway));
     }
 
     #[test]

@@ -41,12 +41,11 @@ use crate::{
     membership::link::HeartbeatOutcome,
     module::{
         ModuleInput, ModuleStart,
-        client_network::{ProbedNodes, ReachComparison},
+        client_network::{ProbedNodes, ProbedReach, ReachComparison},
         record::{CommandNumbers, RecordWriter},
         runner::{ModuleKind, ProcedureRunner},
     },
     mutant::{self, Mutant},
-    probe::Repliers,
     status::{DrainState, Phase, State, StateReason, WaitReason},
     time::Instant,
     wire::message::{ApplicationHealth, FarmSummary},
@@ -165,7 +164,7 @@ impl FarmModule {
     }
 
     /// Takes effect with the next heartbeat of another member.
-    pub fn note_client_reach(&mut self, now: Instant, reach: Option<Repliers>) {
+    pub fn note_client_reach(&mut self, now: Instant, reach: ProbedReach) {
         self.clients.note(now, reach);
     }
 

@@ -22,7 +22,6 @@ use crate::{
         mirror::{self, Mirror},
         watch::{CheckedModule, ChecksRequest, LINKS_MAX, ModuleFacts},
     },
-    probe::Repliers,
     quorum::{self, Quorum, policy, twins::WitnessTwins},
     rng::Rng,
     status::{ModuleStatus, Phase, State},
@@ -234,7 +233,7 @@ impl MirrorModule {
         self.mirror.set_reach(mirror::NetworkReach { witness, other_witness, sighting, all_links });
     }
 
-    pub fn note_client_reach(&mut self, now: Instant, reach: Option<Repliers>) {
+    pub fn note_client_reach(&mut self, now: Instant, reach: super::client_network::ProbedReach) {
         self.mirror.note_client_reach(now, reach);
     }
 

@@ -16,14 +16,13 @@ use crate::{
     ids::NodeId,
     machine::Out,
     module::{
-        client_network::{ProbedNodes, ReachComparison},
+        client_network::{ProbedNodes, ProbedReach, ReachComparison},
         procedure::StopGoal,
         runner::ModuleKind,
         script,
         sequence::{ProcedureStep, RunningProcedure},
     },
     mutant::{self, Mutant},
-    probe::Repliers,
     status::{Phase, State},
     time::Instant,
     wire::message::{
@@ -111,7 +110,7 @@ impl Mirror {
         self.reach = reach;
     }
 
-    pub fn note_client_reach(&mut self, now: Instant, reach: Option<Repliers>) {
+    pub fn note_client_reach(&mut self, now: Instant, reach: ProbedReach) {
         self.clients.note(now, reach);
         self.compare_client_reach(now);
     }

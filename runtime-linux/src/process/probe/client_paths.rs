@@ -188,6 +188,16 @@ fn latest_clients(
     Ok(clients)
 }
 
+/// Returns the gateway on this network that leads to `client`.
+fn gateway_to(
+    netlink: &mut Netlink,
+    end: OwnEnd<'_>,
+    client: Ipv4Addr,
+) -> io::Result<Option<Ipv4Addr>> {
+    let hop = interface::next_hop(netlink, end.ip, client)?;
+    Ok(hop.filter(|it| it.0 == end.nic.index && it.1 != client).map(|it| it.1))
+}
+
 /// Returns how many connections this network namespace has dropped at listening sockets.
 fn listen_drops() -> Option<u64> {
     let text = std::fs::read_to_string("/proc/thread-self/net/netstat").ok()?;
@@ -227,9 +237,14 @@ impl ProbedPaths {
         self.replies.retain(|_, (at, _)| at.elapsed() < REPLY_LIFE && !repliers.lacks_partner);
         let paths = &asked.paths;
         let known = &paths.clients;
-        let first = known.first().copied().filter(|_| !repliers.lacks_partner);
-        let gateway = self.ask_gateway(netlink, end, first)?;
+        let hop = known.first().map(|it| gateway_to(netlink, end, *it)).transpose()?.flatten();
+        let timed = hop.filter(|_| !repliers.lacks_partner);
+        let delay = timed.map(|it| self.ask_gateway(end, it)).transpose()?;
         let mut client = self.first_reached(netlink, end, known)?;
+        let gateway = delay.or(hop.map(|it| match self.replies.contains_key(&it) {
+            true => ReplyDelay::Prompt,
+            false => ReplyDelay::Silent,
+        }));
         let doubted = paths.named_client.filter(|it| client != Some(*it));
         let lacks_named_client = self.lacked(netlink, end, doubted)?.is_some();
         let mut ports = paths.ports.clone();
@@ -279,24 +294,18 @@ impl ProbedPaths {
     }
 
     /// Asks a client's gateway anew, because the third hosts may be nearer than a lossy uplink.
-    fn ask_gateway(
-        &mut self,
-        netlink: &mut Netlink,
-        end: OwnEnd<'_>,
-        client: Option<Ipv4Addr>,
-    ) -> io::Result<Option<ReplyDelay>> {
-        let Some(client) = client else { return Ok(None) };
-        let hop = interface::next_hop(netlink, end.ip, client)?;
-        let Some((_, hop)) = hop.filter(|it| it.0 == end.nic.index && it.1 != client) else {
-            return Ok(None);
-        };
-        if self.gateway.is_none_or(|(asked, at, _)| asked != hop || at.elapsed() > SHARED_PERIOD) {
-            let earlier = self.replies.remove_entry(&hop);
-            let delay = self.ask(end, &[hop])?;
-            self.replies.extend(earlier.filter(|_| delay == ReplyDelay::Silent));
-            self.gateway = Some((hop, Instant::now(), delay));
+    fn ask_gateway(&mut self, end: OwnEnd<'_>, hop: Ipv4Addr) -> io::Result<ReplyDelay> {
+        if let Some((asked, at, delay)) = self.gateway
+            && asked == hop
+            && at.elapsed() <= SHARED_PERIOD
+        {
+            return Ok(delay);
         }
-        Ok(self.gateway.map(|it| it.2))
+        let earlier = self.replies.remove_entry(&hop);
+        let delay = self.ask(end, &[hop])?;
+        self.replies.extend(earlier.filter(|_| delay == ReplyDelay::Silent));
+        self.gateway = Some((hop, Instant::now(), delay));
+        Ok(delay)
     }
 
     /// Returns the client if it is not reached, unless a route bans it and not its neighbour.
