@@ -191,9 +191,9 @@ fn a_shutdown_during_a_failing_start_waits_for_the_failback_and_brings_no_retry(
     w.play("expect = 'a ALONE Ready', within = '15s'\nhold = 'b STOP', for = '60s'");
 }
 
-/// Starts both nodes after `a` has written alone, with `fault` in the start of `a`. Returns for
-/// each resync of `b` whether it quarantines.
-fn resyncs_beside(fault: &str, policy: Policy, later: &str) -> Vec<bool> {
+/// Lets `a` write alone after the step `parting`, and then plays `meeting` with `fault` in the start
+/// of `a`. Returns whether the next resync of `b` quarantines.
+fn is_quarantined(fault: &str, policy: Policy, parting: &str, meeting: &str) -> Option<bool> {
     let mut setup = ClusterSetup { script_us: (2_000_000, 3_000_000), ..mirror(policy) };
     setup.restart_limit.on_start_failure = StartFailure::Stop;
     let mut w = TestCluster::new(setup);
@@ -203,32 +203,43 @@ fn resyncs_beside(fault: &str, policy: Policy, later: &str) -> Vec<bool> {
         order = "b", do = "start"
         expect = "a PRIM Ready", within = "60s"
         load = "on"
-        order = "b", do = "stop"
-        after = "20s", order = "a", do = "stop"
-        expect = "a STOP NotReady", within = "30s"
-        script = "a", fault = "{fault}", times = 99
+        {parting}
+        after = "20s", script = "a", fault = "{fault}", times = 99
         "#
     ));
     let since = w.mark();
-    w.play(&format!("order = 'a', do = 'start'\n{later}\norder = 'b', do = 'start'"));
+    w.play(meeting);
     w.run_ms(60_000);
-    let quarantines = |(_, fact): &(_, Fact)| match fact {
+    w.timeline()[since..].iter().find_map(|(_, fact)| match fact {
         Fact::VolumeCommanded(B, VolumeRequest::Follow { quarantine_as, .. }) => {
             Some(quarantine_as.is_some())
         }
         _ => None,
-    };
-    w.timeline()[since..].iter().filter_map(quarantines).collect()
+    })
 }
 
 #[test]
 fn an_outdated_copy_is_quarantined_if_the_start_finds_the_current_one_damaged() {
-    let after_a_reboot = "after = '30s', power_cut = 'a'\nafter = '1s', power_on = 'a'";
+    let start = "order = 'a', do = 'stop'\nexpect = 'a STOP NotReady', within = '30s'\n\
+                 order = 'a', do = 'start'";
+    let restart = "order = 'a', do = 'restart'";
+    let reboot = format!("{start}\nafter = '30s', power_cut = 'a'\nafter = '1s', power_on = 'a'");
+    let stopped = ("order = 'b', do = 'stop'", "order = 'b', do = 'start'");
+    let resyncing = ("weather = 'a | b', drops = 'tcp'", "heal = 'all'");
     for policy in [Policy::None, Policy::Lease] {
-        for later in ["load = 'off'", "after = '30s', load = 'off'", after_a_reboot] {
-            let first = |fault| resyncs_beside(fault, policy, later).first().copied();
-            assert_eq!(first("start finds damage"), Some(true), "{policy:?}, {later}");
-            assert_eq!(first("start fails"), Some(false), "{policy:?}, {later}");
+        for ((parting, back), begin, pause) in [
+            (stopped, start, 0),
+            (stopped, start, 30),
+            (stopped, &reboot, 0),
+            (stopped, restart, 1),
+            (stopped, restart, 30),
+            (resyncing, start, 0),
+            (resyncing, restart, 30),
+        ] {
+            let meeting = format!("{begin}\nafter = '{pause}s', {back}");
+            let [damaged, failing] = ["start finds damage", "start fails"]
+                .map(|fault| is_quarantined(fault, policy, parting, &meeting) == Some(true));
+            assert!(damaged && !failing, "{damaged}, {failing}, {policy:?}, {meeting}");
         }
     }
 }

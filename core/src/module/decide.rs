@@ -342,10 +342,9 @@ fn beside_primary(view: &RoleFacts<'_>, summary: &MirrorSummary) -> Decision {
     match compare(view.lineage, &summary.lineage) {
         Relation::Same => Follow { generation, quarantine_as: None },
         Relation::RemoteNewer => {
-            // The older copy may have the only intact version of what is damaged.
             let is_at_risk = view.replicated
                 && (may_hold_unreplicated(view.lineage, &summary.lineage)
-                    || summary.fitness.is_some_and(|it| it.has_damaged_data));
+                    || summary.has_damaged_data());
             let restore = since(view.lineage, &summary.lineage).find(|it| it.is_restore());
             Follow { generation, quarantine_as: restore.or(is_at_risk.then_some(generation)) }
         }

@@ -251,13 +251,18 @@ pub fn after_repeated_stop(mut then: RunningProcedure) -> RunningProcedure {
 
 /// Returns the procedure that reconnects a secondary after the replication stream was lost and the
 /// primary continued alone.
-pub fn follow_again(source: NodeId, generation: Generation, full: bool) -> RunningProcedure {
+pub fn follow_again(
+    source: NodeId,
+    generation: Generation,
+    quarantine_as: Option<Generation>,
+    full: bool,
+) -> RunningProcedure {
     let steps = vec![
         ProcedureStep::Record(vec![RecordChange::Inconsistent]),
         ProcedureStep::Volume(VolumeRequest::Follow {
             source,
             generation,
-            quarantine_as: None,
+            quarantine_as,
             full,
             overwrites: OverwriteRight::UntilCaughtUp,
         }),

@@ -274,6 +274,11 @@ pub struct MirrorSummary {
 }
 
 impl MirrorSummary {
+    /// Returns whether the other node's older copy may have the only intact version of a file.
+    pub fn has_damaged_data(&self) -> bool {
+        self.fitness.is_some_and(|it| it.has_damaged_data)
+    }
+
     /// Returns whether the sender has no role and would take none, as with a broken disk.
     pub const fn is_out_of_service(&self) -> bool {
         !(self.started || self.failover || self.serving)

@@ -51,6 +51,7 @@ impl Mirror {
             self.peer.unrivalled_at = now;
         }
         self.note_instability(now, out);
+        self.quarantine_if_damaged(now, &summary);
         (self.peer.summary, self.peer.heard_at) = (Some(summary), now);
         self.search.lost_primary_in_sync = false;
         self.editions_heard(now, out);

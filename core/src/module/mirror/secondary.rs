@@ -23,6 +23,7 @@ use crate::{
     quorum::policy::PolicyKind,
     status::{Phase, State, StateReason, WaitReason},
     time::Instant,
+    wire::message::MirrorSummary,
 };
 
 /// An automatic failback waits until the nodes have been in contact for this many heartbeat
@@ -139,6 +140,7 @@ impl Mirror {
             self.following.again_at = Some(now + FOLLOW_PERIOD);
             return;
         };
+        let quarantine_as = summary.has_damaged_data().then_some(generation);
         self.outdated = false;
         let earlier = if self.is_merely_old() { Some(0) } else { self.resync_attempts };
         self.resync_attempts = earlier.and_then(|it| it.checked_add(1));
@@ -148,8 +150,18 @@ impl Mirror {
         if self.trouble.is_none() {
             self.notify(EventKind::ResyncStarted { target: true, full }, out);
         }
-        let sequence = procedure::follow_again(self.settings.peer, generation, full);
+        let sequence = procedure::follow_again(self.settings.peer, generation, quarantine_as, full);
         self.begin(now, sequence, out);
+    }
+
+    /// Restarts a running resync, now with a quarantine, if the primary has just found damage.
+    pub(super) fn quarantine_if_damaged(&mut self, now: Instant, latest: &MirrorSummary) {
+        if latest.has_damaged_data()
+            && !self.peer.summary.as_ref().is_some_and(MirrorSummary::has_damaged_data)
+            && self.mode == (MirrorMode::Secondary { data: FollowingProgress::Following })
+        {
+            self.following.again_at = Some(now);
+        }
     }
 
     /// Handles the data path's report that the local copy is durable and equals the primary's copy.
