@@ -191,8 +191,8 @@ fn a_shutdown_during_a_failing_start_waits_for_the_failback_and_brings_no_retry(
     w.play("expect = 'a ALONE Ready', within = '15s'\nhold = 'b STOP', for = '60s'");
 }
 
-/// Lets `a` write alone after the step `parting`, and then plays `meeting` with `fault` in the start
-/// of `a`. Returns whether the next resync of `b` quarantines.
+/// Lets `a` write alone after the steps `parting`, and then plays `meeting` with `fault` in the
+/// start of `a`. Returns whether the next resync of `b` quarantines.
 fn is_quarantined(fault: &str, policy: Policy, parting: &str, meeting: &str) -> Option<bool> {
     let mut setup = ClusterSetup { script_us: (2_000_000, 3_000_000), ..mirror(policy) };
     setup.restart_limit.on_start_failure = StartFailure::Stop;
@@ -204,7 +204,7 @@ fn is_quarantined(fault: &str, policy: Policy, parting: &str, meeting: &str) -> 
         expect = "a PRIM Ready", within = "60s"
         load = "on"
         {parting}
-        after = "20s", script = "a", fault = "{fault}", times = 99
+        after = "2s", script = "a", fault = "{fault}", times = 99
         "#
     ));
     let since = w.mark();
@@ -224,18 +224,28 @@ fn an_outdated_copy_is_quarantined_if_the_start_finds_the_current_one_damaged() 
                  order = 'a', do = 'start'";
     let restart = "order = 'a', do = 'restart'";
     let reboot = format!("{start}\nafter = '30s', power_cut = 'a'\nafter = '1s', power_on = 'a'");
-    let stopped = ("order = 'b', do = 'stop'", "order = 'b', do = 'start'");
-    let resyncing = ("weather = 'a | b', drops = 'tcp'", "heal = 'all'");
-    for policy in [Policy::None, Policy::Lease] {
+    let stopped =
+        ("order = 'b', do = 'stop'\nafter = '18s', load = 'on'", "order = 'b', do = 'start'");
+    let cut_off =
+        ("cut = 'b | others'", "heal = 'all'\ncut = 'a > b'\nafter = '300ms', heal = 'all'");
+    let resyncing =
+        ("weather = 'a | b', drops = 'tcp'\nafter = '18s', load = 'on'", "heal = 'all'");
+    for policy in [Policy::Lease, Policy::None] {
         for ((parting, back), begin, pause) in [
             (stopped, start, 0),
             (stopped, start, 30),
             (stopped, &reboot, 0),
             (stopped, restart, 1),
             (stopped, restart, 30),
+            (cut_off, start, 1),
+            (cut_off, restart, 0),
             (resyncing, start, 0),
             (resyncing, restart, 30),
         ] {
+            if (parting, policy) == (cut_off.0, Policy::None) {
+                // Without a witness, the node that is cut off takes over.
+                continue;
+            }
             let meeting = format!("{begin}\nafter = '{pause}s', {back}");
             let [damaged, failing] = ["start finds damage", "start fails"]
                 .map(|fault| is_quarantined(fault, policy, parting, &meeting) == Some(true));

@@ -488,7 +488,7 @@ mod tests {
         let (mut comparison, mut now) = (ReachComparison::default(), Instant::ZERO);
         let mut has_problem_after = |delays: &[ReplyDelay], rounds| {
             for gateway in delays.repeat(rounds) {
-                now = now + PERIOD;
+                now += PERIOD;
                 let lost_client = Some(Ipv4Addr::LOCALHOST).filter(|_| delays.len() == 3);
                 let lost = lost_client.iter().count();
                 let handshakes = ClientHandshakes { lost, lost_client, ..Default::default() };

@@ -118,7 +118,7 @@ impl Mirror {
             parting.ends_by(now + STOPPED_SECONDARY_WAIT);
         }
         match link {
-            SecondaryProgress::Absent if self.is_parted() => {}
+            SecondaryProgress::Absent if self.is_parted() || self.may_find_damage() => {}
             SecondaryProgress::Absent if follows && !ready && now >= self.admission.again_at => {
                 self.admit(now, full, out)
             }

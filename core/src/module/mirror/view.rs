@@ -143,15 +143,16 @@ impl Mirror {
 
     /// Returns whether the start script may yet refuse the data that would overwrite the peer's
     /// older copy. A start that takes longer is not waited for, because it runs unprotected.
-    fn may_find_damage(&self) -> bool {
-        let restarts_alone =
-            self.mode == MirrorMode::Restarting { link: SecondaryProgress::Absent };
+    pub(super) fn may_find_damage(&self) -> bool {
+        let is_alone = self.mode.source_link().is_none_or(|it| it == SecondaryProgress::Absent)
+            && !self.lineage().peer_in_sync;
         let is_older = |it: &MirrorSummary| {
-            (it.state != State::Second || restarts_alone)
+            (it.state != State::Second || is_alone)
                 && (it.lineage.copy.is_whole() || it.lineage.copy == CopyState::Outdated)
                 && compare(&self.lineage(), &it.lineage) == Relation::LocalNewer
         };
-        (matches!(self.mode, MirrorMode::Promoting { .. }) || restarts_alone)
+        let is_restart = matches!(self.mode, MirrorMode::Restarting { .. });
+        (matches!(self.mode, MirrorMode::Promoting { .. }) || is_restart && is_alone)
             && self.settings.scripts.start_failures_count
             && self.dependency.is_none()
             && self.peer.heard_at < self.runner.since + DATA_CHECK_LIMIT
