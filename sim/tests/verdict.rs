@@ -473,11 +473,19 @@ fn a_node_that_has_given_up_a_crash_loop_does_not_protect() {
 
 #[test]
 fn an_old_failed_start_on_the_secondary_is_not_why_the_application_is_down() {
-    let mut pair = watched_pair("process");
-    report_failed_drill(&mut pair, B);
-    pair.play("script = 'a', fault = 'start hangs'\norder = 'a', do = 'restart'");
-    pair.run_ms(2_000);
-    assert_verdict!(verdict(&pair, &[A, B]), NotRunning, Cause::Changing { .. });
+    for is_outdated in [false, true] {
+        let mut pair = watched_pair("process");
+        report_failed_drill(&mut pair, B);
+        if is_outdated {
+            pair.play("load = 'on'\nweather = 'a | b', drops = 'tcp'");
+            pair.play("expect = 'a ALONE Ready', within = '30s'");
+        }
+        pair.play("script = 'a', fault = 'start hangs'\norder = 'a', do = 'restart'");
+        pair.run_ms(2_000);
+        let found = verdict(&pair, &[A, B]);
+        assert_eq!(found.protection, Protection::NotRunning);
+        assert!(matches!(&found.cause, Cause::Changing { node, .. } if node == "a"), "{found:?}");
+    }
 }
 
 #[test]

@@ -267,8 +267,13 @@ pub(super) fn standstill(members: &[&Member<'_>]) -> VerdictCause {
     if obstacles.iter().all(|cause| matches!(cause, VerdictCause::Stopped { .. })) {
         return VerdictCause::AllStopped;
     }
-    // A secondary can be in sync while the application is still starting on the primary.
-    let is_busy = members.iter().map(|it| it.shown != Some((State::Second, Phase::Ready)));
+    // A secondary is in sync, or waits for its resync, while the primary starts the application.
+    let is_starting = members.iter().any(|it| it.shown == Some((State::Alone, Phase::Transient)));
+    let is_busy = members.iter().map(|it| match it.shown {
+        Some((State::Second, Phase::Ready)) => false,
+        Some((State::Second | State::Wait, _)) => !is_starting,
+        _ => true,
+    });
     // An earlier failed start on such a secondary keeps nothing from running.
     let matters = |it: &VerdictCause, busy| busy || !matches!(it, VerdictCause::StartFailed { .. });
     let worst = (obstacles.into_iter().zip(is_busy).rev())
