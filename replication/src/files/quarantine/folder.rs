@@ -94,6 +94,7 @@ fn open_or_create(
             // The files matter more than these, which a daemon without root may be unable to set.
             let _ = parent.set_owner(name, Some(wanted.uid), Some(wanted.gid));
             let _ = parent.set_mode(name, wanted.mode | 0o700);
+            parent.open(name, OpenFor::Entries)?.sync()?;
         }
         parent.sync()?;
     }
