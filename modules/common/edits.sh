@@ -591,7 +591,8 @@ take_edits() {
 
 # Prints each line of the setting $1 with which the server has last started.
 served_lines() {
-    awk -F '\t' -v key="$1" '$1 == "started" && $3 == key { print $4, $5 }' "$COPIES/edits" 2>&-
+    awk -F '\t' -v key="$1 " '$1 == "started" && index($3 " ", key) == 1 {
+        print substr($0, length($1 $2 $3) + 4) " " }' "$COPIES/edits" 2>&-
 }
 
 # Makes the settings with which the data were last served the good version, and prints the files.

@@ -203,6 +203,7 @@ repair_settings() {
     look_at_server 2>/dev/null || return
     is_repaired=no
     ! spare_absent_addresses || is_repaired=yes
+    ! spare_absent_users || is_repaired=yes
     for _ in 1 2 3 4 5 6 7 8; do
         wrong=$(as_owner_of "$DATA/." timeout -k 1 "$ANSWER_LIMIT_S" "$SERVER" \
             "$REDIS_CONF" --port end-of-file 2>&1 | sed -n "s/^>>> '\(.*\)'\$/\1/p")
@@ -217,7 +218,7 @@ repair_settings() {
 }
 
 # Makes the addresses in bind that this node lacks optional, with a "-". They go last, because the
-# checker uses the first. Fails unless the node has some of the addresses and lacks others.
+# checker uses the first. If the node lacks them all, the virtual IP stands in. Fails if none lacks.
 spare_absent_addresses() {
     present='' absent=''
     for address in $(setting bind | grep -vF '*'); do
@@ -228,9 +229,28 @@ spare_absent_addresses() {
             *) absent="$absent -${address#-}" ;;
         esac
     done
+    [ -n "$present" ] || present=$(configured virtual_addr addr 2>/dev/null |
+        awk '/^([0-9.]+|.*:.*)$/ { printf "%s -%s", (listed++ ? "" : " 127.0.0.1"), $0 }')
     [ -n "$present" ] && [ -n "$absent" ] && [ "${present# }$absent" != "$(setting bind)" ] &&
         change_setting bind "${present# }$absent" &&
-        say "warning: this node lacks addresses in bind, so they are now optional:$absent"
+        say "warning: this node lacks addresses in bind, so it is now:$present$absent"
+}
+
+# Replaces an ACL file that this node has never had with the last primary's password and users, if
+# that node has served without such a file.
+spare_absent_users() {
+    set -- "$(setting aclfile)"
+    case $1 in /*) ;; *) return 1 ;; esac
+    ! [ -e "$1" ] && ! [ -s "${1%/*}/.${1##*/}.havre-good" ] &&
+        [ -n "$(carry served_lines dir)" ] && [ -z "$(carry served_lines aclfile)" ] &&
+        [ "$1" = "$(accepted aclfile)" ] || return
+    for served in requirepass user; do
+        lines=$(carry served_lines $served)
+        [ -z "$lines" ] || { replace_lines $served '' && replace_lines $served "$lines"; }
+    done
+    (umask 077 && sed 's/^\(secret aclfile \).*/\1/' "$ACCEPTED" | write_durably "$ACCEPTED")
+    replace_lines aclfile ''
+    say "warning: this node lacks $1, so it now has the other node's password and users"
 }
 
 # Turns the line $1 into a comment in each file of the input. Prints the files that had it.

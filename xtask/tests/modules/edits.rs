@@ -493,6 +493,23 @@ fn an_include_that_is_missing_or_unreadable_gets_the_primarys_settings() {
     );
 }
 
+#[test]
+fn redis_serves_as_the_primary_did_if_only_this_node_names_something_that_it_lacks() {
+    for (lines, name) in [
+        (r#""aclfile $TOP/absent/acl""#, "aclfile"),
+        ("'requirepass secret' 'tls-port 6380' 'tls-key-file /absent'", "tls-key-file"),
+        ("'requirepass secret' 'bind 10.0.0.1'", "aclfile"),
+    ] {
+        let steps = format!(
+            r#"ip address add 10.0.0.9 dev lo; on b; add "$CONF" {lines}; "$BIN/postconfig"; on a
+            add "$CONF" 'requirepass secret'; export REDISCLI_AUTH=secret
+            start; redis-cli set key value; fail_over b; restart
+            expect 'value secret' eval 'redis-cli -h 10.0.0.9 get key; show requirepass {name}'"#
+        );
+        run("redis", &steps);
+    }
+}
+
 /// Needs `tls FOLDER`, which names the files there, and `served`, which prints the certificate.
 const BROKEN_TLS: &str = r#"certify() {
         mkdir -p "$1"; chmod 755 "$1"; rm -f "$1/key"
