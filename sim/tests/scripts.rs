@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use havre_core::{
     config::module::StartFailure,
-    effect::{Command, ModuleCommand, ScriptName, VolumeRequest},
+    effect::{Command, ModuleCommand, ScriptName, VolumeEvent, VolumeRequest},
     status::Phase,
 };
 use havre_sim::{
@@ -192,7 +192,7 @@ fn a_shutdown_during_a_failing_start_waits_for_the_failback_and_brings_no_retry(
 }
 
 /// Lets `a` write alone after the steps `parting`, and then plays `meeting` with `fault` in the
-/// start of `a`. Returns whether the next resync of `b` quarantines.
+/// start of `a`. Returns whether the next resync that reaches `b` quarantines.
 fn is_quarantined(fault: &str, policy: Policy, parting: &str, meeting: &str) -> Option<bool> {
     let mut setup = ClusterSetup { script_us: (2_000_000, 3_000_000), ..mirror(policy) };
     setup.restart_limit.on_start_failure = StartFailure::Stop;
@@ -210,12 +210,19 @@ fn is_quarantined(fault: &str, policy: Policy, parting: &str, meeting: &str) -> 
     let since = w.mark();
     w.play(meeting);
     w.run_ms(60_000);
-    w.timeline()[since..].iter().find_map(|(_, fact)| match fact {
-        Fact::VolumeCommanded(B, VolumeRequest::Follow { quarantine_as, .. }) => {
-            Some(quarantine_as.is_some())
+    let mut quarantines = false;
+    for (_, fact) in &w.timeline()[since..] {
+        match fact {
+            Fact::VolumeCommanded(B, VolumeRequest::Follow { quarantine_as, .. }) => {
+                quarantines = quarantine_as.is_some();
+            }
+            Fact::VolumeTold(B, VolumeEvent::Progress(_) | VolumeEvent::CaughtUp { .. }) => {
+                return Some(quarantines);
+            }
+            _ => {}
         }
-        _ => None,
-    })
+    }
+    None
 }
 
 #[test]
@@ -229,7 +236,7 @@ fn an_outdated_copy_is_quarantined_if_the_start_finds_the_current_one_damaged() 
     let cut_off =
         ("cut = 'b | others'", "heal = 'all'\ncut = 'a > b'\nafter = '300ms', heal = 'all'");
     let resyncing =
-        ("weather = 'a | b', drops = 'tcp'\nafter = '18s', load = 'on'", "heal = 'all'");
+        ("weather = 'a | b', drops = 'tcp'\nafter = '18s', load = 'on'", "weather = 'a | b'");
     for policy in [Policy::Lease, Policy::None] {
         for ((parting, back), begin, pause) in [
             (stopped, start, 0),
@@ -240,6 +247,7 @@ fn an_outdated_copy_is_quarantined_if_the_start_finds_the_current_one_damaged() 
             (cut_off, start, 1),
             (cut_off, restart, 0),
             (resyncing, start, 0),
+            (resyncing, restart, 1),
             (resyncing, restart, 30),
         ] {
             if (parting, policy) == (cut_off.0, Policy::None) {
@@ -252,4 +260,28 @@ fn an_outdated_copy_is_quarantined_if_the_start_finds_the_current_one_damaged() 
             assert!(damaged && !failing, "{damaged}, {failing}, {policy:?}, {meeting}");
         }
     }
+}
+
+/// Lets `b` miss writes, and begins a resync that takes several seconds.
+pub(crate) const SLOW_RESYNC: &str = "order = 'b', do = 'stop'\nafter = '18s', load = 'on'\n\
+    weather = 'a | b', spread = ['400ms', '400ms']\norder = 'b', do = 'start'";
+
+#[test]
+fn a_restart_interrupts_a_resync_until_the_start_has_seen_the_data() {
+    let restart = "order = 'a', do = 'restart'";
+    let found = is_quarantined("start finds damage", Policy::Lease, SLOW_RESYNC, restart);
+    assert_eq!(found, Some(true));
+}
+
+#[test]
+fn endless_restarts_do_not_keep_a_resync_from_ending() {
+    let mut setup = ClusterSetup { script_us: (1_000_000, 1_000_000), ..mirror(Policy::Lease) };
+    setup.restart_limit.on_start_failure = StartFailure::Stop;
+    let mut w = TestCluster::pair(setup);
+    w.play(&format!("load = 'on'\n{SLOW_RESYNC}"));
+    for _ in 0..10 {
+        w.play("order = 'a', do = 'restart'");
+        w.run_ms(2_500);
+    }
+    w.play("expect = 'b SECOND Ready', within = '100ms'");
 }

@@ -91,6 +91,9 @@ pub enum VolumeRequest {
     Relink,
     /// A step of the copy that precedes a move. It runs immediately, like `Fence`.
     Precopy(PrecopyRequest),
+    /// On a source whose barriers do not wait for the target: end the resync, and begin none until
+    /// `Admit`.
+    Suspend,
 }
 
 /// When a resync may change a target's copy. A copy that may take over must not be changed that

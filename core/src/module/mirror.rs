@@ -27,6 +27,7 @@ mod acquiring;
 mod call;
 mod command;
 mod consent;
+mod damage;
 mod deferral;
 mod dependents;
 mod directory;

@@ -189,6 +189,7 @@ pub struct ReplicationSource {
 #[derive(Debug, Clone, Copy)]
 struct Admission {
     full: bool,
+    is_suspended: bool,
 }
 
 impl ReplicationSource {
@@ -353,7 +354,7 @@ impl ReplicationSource {
             SourceCommand::Serve { generation, held } => self.serve(generation, held, out),
             SourceCommand::Admit { full } => {
                 let full = full || self.admission.is_some_and(|earlier| earlier.full);
-                self.admission = Some(Admission { full });
+                self.admission = Some(Admission { full, is_suspended: false });
             }
             SourceCommand::Standalone(generation) => self.go_standalone(now, generation, out),
             SourceCommand::Dismiss => {
@@ -363,6 +364,7 @@ impl ReplicationSource {
                     self.report_activity(out);
                 }
             }
+            SourceCommand::Suspend => self.suspend(now, out),
             SourceCommand::Fence => self.fence(SourceHealth::Fenced, out),
             SourceCommand::Close { clean } => return self.close(now, op, clean, out),
         }

@@ -143,6 +143,7 @@ impl<S: SourceDriver, T: TargetDriver, A> DataPathRoles<S, T, A> {
                 it.command(op, SourceCommand::Standalone(generation))
             }
             (VolumeRequest::Dismiss, Source(it)) => it.command(op, SourceCommand::Dismiss),
+            (VolumeRequest::Suspend, Source(it)) => it.command(op, SourceCommand::Suspend),
             (&Close { clean }, Source(it)) => it.command(op, SourceCommand::Close { clean }),
             (Serve { .. }, Target(target)) => target.command(op, TargetCommand::Serve),
             (Settle, Target(target)) => target.command(op, TargetCommand::Settle),
@@ -237,7 +238,8 @@ pub trait DataPathDriver {
             _ if is_passed_on => None,
             VolumeRequest::Admit { .. }
             | VolumeRequest::Standalone { .. }
-            | VolumeRequest::Dismiss => {
+            | VolumeRequest::Dismiss
+            | VolumeRequest::Suspend => {
                 Some(Outcome::Failed("this node is not the primary".into()))
             }
             // `Settle` makes received data durable. Only a target receives data, so there is

@@ -409,6 +409,7 @@ impl Mirror {
         let state = self.shown().0;
         if let MirrorMode::Primary { link } = self.mode {
             self.transition(now, MirrorMode::Restarting { link }, StateReason::Restart, out);
+            self.suspend_resync(now, out);
         }
         self.begin(now, procedure::restart(state), out);
     }

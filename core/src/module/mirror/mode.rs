@@ -107,6 +107,8 @@ pub(super) struct Admission {
     pub(super) op: Option<OpId>,
     /// The pending command that tells the data path to continue without the secondary.
     pub(super) standalone_op: Option<OpId>,
+    /// How many restarts have delayed the resync since the secondary last caught up.
+    pub(super) delaying_restarts: u8,
 }
 
 /// The modes without their data, for the table of transitions. `module/mirror.rs` has a diagram.

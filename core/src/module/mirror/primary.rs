@@ -62,7 +62,7 @@ impl Mirror {
         }
     }
 
-    fn set_link(
+    pub(super) fn set_link(
         &mut self,
         now: Instant,
         link: SecondaryProgress,
@@ -201,6 +201,7 @@ impl Mirror {
         }
         self.notify(EventKind::ResyncEnded { target: false, bytes_copied }, out);
         (self.full_resync, self.admission.caught_up_at) = (false, now);
+        self.admission.delaying_restarts = 0;
         self.set_link(now, SecondaryProgress::CaughtUp, StateReason::SecondaryCaughtUp, out);
         if self.peer.alive {
             self.secondary_heard(now, out);

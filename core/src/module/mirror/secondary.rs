@@ -23,7 +23,6 @@ use crate::{
     quorum::policy::PolicyKind,
     status::{Phase, State, StateReason, WaitReason},
     time::Instant,
-    wire::message::MirrorSummary,
 };
 
 /// An automatic failback waits until the nodes have been in contact for this many heartbeat
@@ -152,16 +151,6 @@ impl Mirror {
         }
         let sequence = procedure::follow_again(self.settings.peer, generation, quarantine_as, full);
         self.begin(now, sequence, out);
-    }
-
-    /// Restarts a running resync, now with a quarantine, if the primary has just found damage.
-    pub(super) fn quarantine_if_damaged(&mut self, now: Instant, latest: &MirrorSummary) {
-        if latest.has_damaged_data()
-            && !self.peer.summary.as_ref().is_some_and(MirrorSummary::has_damaged_data)
-            && self.mode == (MirrorMode::Secondary { data: FollowingProgress::Following })
-        {
-            self.following.again_at = Some(now);
-        }
     }
 
     /// Handles the data path's report that the local copy is durable and equals the primary's copy.

@@ -500,6 +500,9 @@ impl Mirror {
                 self.runner.services = None;
                 if let MirrorMode::Restarting { link } = self.mode {
                     self.transition(now, MirrorMode::Primary { link }, StateReason::Restarted, out);
+                    if link == SecondaryProgress::Absent && self.peer.alive {
+                        self.secondary_heard(now, out);
+                    }
                 }
             }
             Goal::Notice => {}

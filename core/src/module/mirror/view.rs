@@ -1,10 +1,8 @@
 //! Reports the state of a mirror: the summary for heartbeats, and the status for users.
 
-use std::time::Duration;
-
 use super::{FollowingProgress, Mirror, MirrorMode, SecondaryProgress};
 use crate::{
-    generation::{CopyState, Relation, compare},
+    generation::CopyState,
     module::{
         script,
         sequence::{Goal, ProcedureStep, RunningProcedure},
@@ -17,9 +15,6 @@ use crate::{
     time::Instant,
     wire::message::MirrorSummary,
 };
-
-/// How long the resync of an outdated peer waits for the start script to accept the data.
-const DATA_CHECK_LIMIT: Duration = Duration::from_secs(30);
 
 impl Mirror {
     pub fn is_at_rest(&self) -> bool {
@@ -139,24 +134,6 @@ impl Mirror {
             // Without a witness, a second primary yields only to one that is open.
             && !(self.is_parted() && self.settings.policy == PolicyKind::Lease);
         self.mode.source_link().is_some_and(|link| sound || link == SecondaryProgress::InSync)
-    }
-
-    /// Returns whether the start script may yet refuse the data that would overwrite the peer's
-    /// older copy. A start that takes longer is not waited for, because it runs unprotected.
-    pub(super) fn may_find_damage(&self) -> bool {
-        let is_alone = self.mode.source_link().is_none_or(|it| it == SecondaryProgress::Absent)
-            && !self.lineage().peer_in_sync;
-        let is_older = |it: &MirrorSummary| {
-            (it.state != State::Second || is_alone)
-                && (it.lineage.copy.is_whole() || it.lineage.copy == CopyState::Outdated)
-                && compare(&self.lineage(), &it.lineage) == Relation::LocalNewer
-        };
-        let is_restart = matches!(self.mode, MirrorMode::Restarting { .. });
-        (matches!(self.mode, MirrorMode::Promoting { .. }) || is_restart && is_alone)
-            && self.settings.scripts.start_failures_count
-            && self.dependency.is_none()
-            && self.peer.heard_at < self.runner.since + DATA_CHECK_LIMIT
-            && self.summary().is_none_or(is_older)
     }
 
     /// Returns whether this node is deliberately handing the primary role to the peer, in a

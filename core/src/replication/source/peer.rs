@@ -38,6 +38,18 @@ impl ReplicationSource {
         }
     }
 
+    pub(super) fn suspend(&mut self, now: Instant, out: &mut Out<SourceAction>) {
+        let is_alone = match &self.mode {
+            SourceState::Standalone => true,
+            SourceState::Resyncing(resync) => !resync.stalled,
+            SourceState::InSync | SourceState::PeerLost => false,
+        };
+        if let Some(admission) = self.admission.as_mut().filter(|_| is_alone) {
+            admission.is_suspended = true;
+            self.lose(now, "the application is restarting".into(), out);
+        }
+    }
+
     fn awaits_target_until(&self) -> Option<Instant> {
         match (self.reconnection, &self.mode) {
             (Reconnection::AwaitedUntil(until), SourceState::PeerLost) => Some(until),
@@ -100,7 +112,8 @@ impl ReplicationSource {
 
     fn refusal(&self, hello: &StreamHello) -> Option<String> {
         let must_resume = self.has_dismissed || self.awaits_target_until().is_some();
-        if self.admission.is_none() || must_resume && self.resumable_after(hello).is_none() {
+        let is_expected = self.admission.is_some_and(|it| !it.is_suspended);
+        if !is_expected || must_resume && self.resumable_after(hello).is_none() {
             return Some("the primary does not expect a secondary yet".into());
         }
         if self.health != SourceHealth::Sound || self.closing.is_some() || self.parted {

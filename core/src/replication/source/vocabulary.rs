@@ -100,6 +100,8 @@ pub enum SourceCommand {
     Standalone(Generation),
     /// Report the application's next request, and begin no resync until `Standalone`.
     Dismiss,
+    /// Unless barriers wait for the target, end the resync and begin none until `Admit`.
+    Suspend,
     /// Make all further requests fail.
     Fence,
     /// Close the source.

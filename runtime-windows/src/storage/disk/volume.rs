@@ -160,6 +160,7 @@ impl MountedDirectories {
             VolumeRequest::Admit { .. }
             | VolumeRequest::Standalone { .. }
             | VolumeRequest::Dismiss
+            | VolumeRequest::Suspend
             | VolumeRequest::Relink
             | VolumeRequest::Precopy(_)
             | VolumeRequest::Settle
