@@ -474,11 +474,16 @@ fn a_node_that_has_given_up_a_crash_loop_does_not_protect() {
 #[test]
 fn an_old_failed_start_on_the_secondary_is_not_why_the_application_is_down() {
     for is_outdated in [false, true] {
-        let mut pair = watched_pair("process");
-        report_failed_drill(&mut pair, B);
+        let mut setup = watched_setup("process");
+        setup.restart_limit.on_start_failure = StartFailure::Stop;
+        setup.restart_limit.retry = Some(Duration::from_secs(5));
+        let mut pair = TestCluster::judged(setup, &[]);
+        pair.become_pair();
+        pair.play("script = 'b', fault = 'start fails'\norder = 'a', do = 'swap'");
+        pair.play("after = '10s', expect = 'a PRIM Ready, b SECOND Ready', within = '30s'");
         if is_outdated {
-            pair.play("load = 'on'\nweather = 'a | b', drops = 'tcp'");
-            pair.play("expect = 'a ALONE Ready', within = '30s'");
+            pair.play(&format!("load = 'on'\n{}", crate::scripts::SLOW_RESYNC));
+            pair.play("expect = 'b SECOND Transient', within = '5s'");
         }
         pair.play("script = 'a', fault = 'start hangs'\norder = 'a', do = 'restart'");
         pair.run_ms(2_000);
