@@ -471,6 +471,9 @@ impl ForeignWriterSearch {
             by,
             until: Instant::now() + self.timing.quiet,
         });
+        // The data path now waits for a `Present`, even if the quiet time is over before that.
+        self.last_present
+            .take_if(|it| matches!(it, ForeignWriterReport::Present { busy: false, .. }));
         self.send_report(ForeignWriterReport::Outdated { places });
         self.send_report(ForeignWriterReport::Written { items, reason });
     }

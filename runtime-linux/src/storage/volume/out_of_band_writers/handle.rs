@@ -327,6 +327,21 @@ mod tests {
     }
 
     #[test]
+    fn the_end_of_writes_is_reported_even_if_the_thread_has_stalled_since_their_report() {
+        let mut node = Pair::new(BarrierAcknowledgement::Received, WriteMode::Back).target;
+        node.settings.detection.quiet = Duration::ZERO;
+        let (places, waker) = (ReplicatedDirectories::new([]), Waker::new().expect("a waker"));
+        let (sender, reports) = channel();
+        let mut search =
+            ForeignWriterSearch::new(false, &node.settings, &places, &Arc::new(waker), sender);
+        search.present();
+        let files = [(0, "table".into())].into();
+        search.send_writes(&super::super::ObservedWrites { files, ..Default::default() });
+        search.present();
+        assert!(matches!(reports.try_iter().last(), Some(Present { busy: false, .. })));
+    }
+
+    #[test]
     fn the_reports_of_a_lasting_writer_do_not_pile_up() {
         let place = |name: u8| Location::new(0, [name]);
         let written = Written { items: Vec::new(), reason: "a loop device".into() };
