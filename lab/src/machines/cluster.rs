@@ -402,7 +402,12 @@ impl Cluster {
             if begun.elapsed() > limit {
                 let words = status.map_or_else(
                     || format!("no answer; see {}", self.trace_file(number).display()),
-                    |s| format!("{} {} {:?} ({})", s.state, s.phase, s.wait, s.reason),
+                    |s| {
+                        format!(
+                            "{} {} {:?} ({}) {:?}",
+                            s.state, s.phase, s.wait, s.reason, s.problem
+                        )
+                    },
                 );
                 let name = self.machine(number).name();
                 bail!("{name} is not {states:?} after {limit:?}: {words}");

@@ -66,24 +66,25 @@ impl<'a> MountCaller<'a> {
     /// Starts the process. Pass the `device` only for notifications, because a blocked process
     /// keeps the connection open.
     pub(super) fn start(device: Option<&'a FuseDevice>) -> Self {
-        let spawn = || -> io::Result<Self> {
-            let (near, far) = UnixStream::pair()?;
-            let mut command = Command::new("/proc/self/exe");
-            command.arg0("havre-mount").env(VARIABLE, "1").process_group(0);
-            command.stdin(OwnedFd::from(far)).stdout(Stdio::null()).stderr(Stdio::null());
-            if let Some(device) = device {
-                let [connection, namespace] = device.for_notifications()?;
-                command.stdout(connection).stderr(namespace);
-            }
-            let mut caller = Self::Process(command.spawn()?, BufReader::new(near));
-            drop(command);
-            caller.call(&MountCall::CloseFiles)?;
-            Ok(caller)
-        };
-        spawn().unwrap_or_else(|error| {
+        Self::spawn(device).unwrap_or_else(|error| {
             tracing::warn!(%error, "cannot start the process that calls a mount");
             Self::Thread(CallExecutor::default(), device.map(FuseDevice::fd))
         })
+    }
+
+    fn spawn(device: Option<&FuseDevice>) -> io::Result<Self> {
+        let (near, far) = UnixStream::pair()?;
+        let mut command = Command::new("/proc/self/exe");
+        command.arg0("havre-mount").env(VARIABLE, "1").process_group(0);
+        command.stdin(OwnedFd::from(far)).stdout(Stdio::null()).stderr(Stdio::null());
+        if let Some(device) = device {
+            let [connection, namespace] = device.for_notifications()?;
+            command.stdout(connection).stderr(namespace);
+        }
+        let mut caller = Self::Process(command.spawn()?, BufReader::new(near));
+        drop(command);
+        caller.call(&MountCall::CloseFiles)?;
+        Ok(caller)
     }
 
     /// Returns the caller's ID as it appears in FUSE requests.
@@ -210,7 +211,7 @@ mod tests {
             let maps = fs::read_to_string(format!("/proc/{pid}/maps")).expect("it runs");
             [targets.any(|it| it.ends_with("anon_inode:[io_uring]")), maps.contains("[io_uring]")]
         };
-        let mut caller = MountCaller::start(None);
+        let mut caller = MountCaller::spawn(None).expect("the process starts");
         assert_eq!(caller.call(&MountCall::OpenMount(c"/proc".into())), Err(Errno::NODEV));
         assert_eq!(holds_ring(std::process::id()), [true, true]);
         assert_eq!(holds_ring(caller.pid()), [false, false]);
