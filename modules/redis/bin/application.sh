@@ -162,6 +162,7 @@ before_attempts() {
     look_at_server 2>/dev/null || return 0
     carry adopt_client_files
     look_at_server
+    drop_useless_acl_file
     EDITED_SETTINGS=$SETTINGS
     # A limit or a user may have been deleted, unless it is in a file that is missing.
     ! settings_files | xargs -d '\n' ls >/dev/null 2>&1 || EDITED_SETTINGS=$(printf '%s\n' \
@@ -203,7 +204,6 @@ repair_settings() {
     look_at_server 2>/dev/null || return
     is_repaired=no
     ! spare_absent_addresses || is_repaired=yes
-    ! spare_absent_users || is_repaired=yes
     for _ in 1 2 3 4 5 6 7 8; do
         wrong=$(as_owner_of "$DATA/." timeout -k 1 "$ANSWER_LIMIT_S" "$SERVER" \
             "$REDIS_CONF" --port end-of-file 2>&1 | sed -n "s/^>>> '\(.*\)'\$/\1/p")
@@ -236,21 +236,31 @@ spare_absent_addresses() {
         say "warning: this node lacks addresses in bind, so it is now:$present$absent"
 }
 
-# Replaces an ACL file that this node has never had with the last primary's password and users, if
-# that node has served without such a file.
-spare_absent_users() {
+# Prints the default user's line in the ACL file. Without one, that user needs no password, whatever
+# requirepass says.
+default_acl_user() (
+    cd "$DATA" && [ -f "$(setting aclfile)" ] &&
+        timeout 5 grep -E '^\s*user\s+default(\s|$)' -- "$(setting aclfile)"
+)
+
+# Replaces a new ACL file that is missing, or that would cancel the password, with the password and
+# the users with which the data were last served.
+drop_useless_acl_file() {
     set -- "$(setting aclfile)"
-    case $1 in /*) ;; *) return 1 ;; esac
-    ! [ -e "$1" ] && ! [ -s "${1%/*}/.${1##*/}.havre-good" ] &&
-        [ -n "$(carry served_lines dir)" ] && [ -z "$(carry served_lines aclfile)" ] &&
-        [ "$1" = "$(accepted aclfile)" ] || return
+    case $1 in /*) ;; *) return 0 ;; esac
+    [ -z "$(default_acl_user)" ] && [ -n "$(carry served_lines dir)" ] &&
+        [ -z "$(carry served_lines aclfile)" ] || return 0
+    if [ -e "$1" ] || [ -s "${1%/*}/.${1##*/}.havre-good" ]; then
+        { carry served_lines requirepass && carry served_lines 'user default'; } |
+            grep -qE "^requirepass\s+[\"']?[^\"' ]| [\"']?[>#]" || return 0
+    fi
     for served in requirepass user; do
         lines=$(carry served_lines $served)
         [ -z "$lines" ] || { replace_lines $served '' && replace_lines $served "$lines"; }
     done
     (umask 077 && sed 's/^\(secret aclfile \).*/\1/' "$ACCEPTED" | write_durably "$ACCEPTED")
     replace_lines aclfile ''
-    say "warning: this node lacks $1, so it now has the other node's password and users"
+    say "warning: $1 is missing or lacks the default user, so the former password and users apply"
 }
 
 # Turns the line $1 into a comment in each file of the input. Prints the files that had it.
@@ -294,9 +304,17 @@ holds_data() {
 # Since version 7, protected mode refuses remote clients whenever there is no password.
 shuts_clients_out() {
     covers_virtual_ip "$(setting bind '*')" || return 0
-    [ "$(setting protected-mode yes)$(setting requirepass)$(setting aclfile)" = yes ] &&
-        ! printf '%s\n' "$SETTINGS" | grep -q "^user default .* [\"']*[>#]" &&
+    [ "$(setting protected-mode yes)" = yes ] && ! has_password &&
         ! is_older "$("$SERVER" --version 2>/dev/null | version_in 1)" 7
+}
+
+# An ACL file that this node lacks may come from the other node.
+has_password() {
+    if [ -z "$(setting aclfile)" ]; then
+        [ -n "$(setting requirepass)" ] || say "$SETTINGS" | grep -q "^user default .* [\"']*[>#]"
+    elif (cd "$DATA" && [ -f "$(setting aclfile)" ]); then
+        default_acl_user | grep -qvw nopass
+    fi
 }
 
 change_setting() {
