@@ -269,8 +269,13 @@ pub(crate) const SLOW_RESYNC: &str = "order = 'b', do = 'stop'\nafter = '18s', l
 #[test]
 fn a_restart_interrupts_a_resync_until_the_start_has_seen_the_data() {
     let restart = "order = 'a', do = 'restart'";
-    let found = is_quarantined("start finds damage", Policy::Lease, SLOW_RESYNC, restart);
-    assert_eq!(found, Some(true));
+    // The interrupted data path keeps connecting, and could be admitted before it is replaced.
+    let slow_disk = "order = 'a', do = 'restart'\nafter = '1s', weather = 'a | b'\n\
+                   after = '2s', disk = 'b', fault = 'slow 200'";
+    for meeting in [restart, slow_disk] {
+        let found = is_quarantined("start finds damage", Policy::Lease, SLOW_RESYNC, meeting);
+        assert_eq!(found, Some(true), "{meeting}");
+    }
 }
 
 #[test]

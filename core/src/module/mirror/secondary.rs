@@ -386,6 +386,8 @@ impl Mirror {
         }
         let relation = compare(&self.runner.record_writer.durable().lineage, &summary.lineage);
         let open = summary.open;
+        let is_starting =
+            !open && (summary.state, summary.phase) == (State::Alone, Phase::Transient);
         // A primary hands over only after its application has started. The timeouts of its scripts
         // limit this wait.
         if open && summary.phase == Phase::Transient {
@@ -409,6 +411,11 @@ impl Mirror {
             _ if data.is_current()
                 && matches!(relation, Relation::Diverged | Relation::Unrelated) =>
             {
+                self.stop_to(now, &StopGoal::Wait(WaitReason::PeerNotReady), false, out);
+            }
+            // The data path would keep connecting without a quarantine, and could be admitted just
+            // after the start has found damage.
+            FollowingProgress::Following if is_starting && relation == Relation::RemoteNewer => {
                 self.stop_to(now, &StopGoal::Wait(WaitReason::PeerNotReady), false, out);
             }
             // The primary counts on this node, so limit the wait for the data path's report.
