@@ -236,11 +236,12 @@ spare_absent_addresses() {
         say "warning: this node lacks addresses in bind, so it is now:$present$absent"
 }
 
-# Prints the default user's line in the ACL file. Without one, that user needs no password, whatever
-# requirepass says.
-default_acl_user() (
+# Succeeds if the ACL file has a default user that is not "nopass". Without such a line, that user
+# needs no password, whatever requirepass says.
+acl_file_demands_password() (
     cd "$DATA" && [ -f "$(setting aclfile)" ] &&
-        timeout 5 grep -E '^\s*user\s+default(\s|$)' -- "$(setting aclfile)"
+        timeout 5 grep -E '^\s*user\s+default(\s|$)' -- "$(setting aclfile)" |
+        grep -qivE '\snopass(\s|$)'
 )
 
 # Replaces a new ACL file that is missing, or that would cancel the password, with the password and
@@ -248,7 +249,7 @@ default_acl_user() (
 drop_useless_acl_file() {
     set -- "$(setting aclfile)"
     case $1 in /*) ;; *) return 0 ;; esac
-    [ -z "$(default_acl_user)" ] && [ -n "$(carry served_lines dir)" ] &&
+    ! acl_file_demands_password && [ -n "$(carry served_lines dir)" ] &&
         [ -z "$(carry served_lines aclfile)" ] || return 0
     if [ -e "$1" ] || [ -s "${1%/*}/.${1##*/}.havre-good" ]; then
         { carry served_lines requirepass && carry served_lines 'user default'; } |
@@ -260,7 +261,7 @@ drop_useless_acl_file() {
     done
     (umask 077 && sed 's/^\(secret aclfile \).*/\1/' "$ACCEPTED" | write_durably "$ACCEPTED")
     replace_lines aclfile ''
-    say "warning: $1 is missing or lacks the default user, so the former password and users apply"
+    say "warning: $1 is missing or cancels the password, so the former password and users apply"
 }
 
 # Turns the line $1 into a comment in each file of the input. Prints the files that had it.
@@ -313,7 +314,7 @@ has_password() {
     if [ -z "$(setting aclfile)" ]; then
         [ -n "$(setting requirepass)" ] || say "$SETTINGS" | grep -q "^user default .* [\"']*[>#]"
     elif (cd "$DATA" && [ -f "$(setting aclfile)" ]); then
-        default_acl_user | grep -qvw nopass
+        acl_file_demands_password
     fi
 }
 

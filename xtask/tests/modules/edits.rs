@@ -498,11 +498,13 @@ fn redis_serves_as_the_primary_did_if_only_this_node_names_something_unusable() 
     for (lines, name) in [
         (r#""aclfile $TOP/absent/acl""#, "aclfile"),
         (r#""aclfile $TOP/etc/users" 'protected-mode yes'"#, "aclfile"),
+        (r#""aclfile $TOP/etc/open""#, "aclfile"),
         ("'requirepass secret' 'tls-port 6380' 'tls-key-file /absent'", "tls-key-file"),
         ("'requirepass secret' 'bind 10.0.0.1'", "aclfile"),
     ] {
         let steps = format!(
             r#"ip address add 10.0.0.9 dev lo; on b; touch etc/users
+            echo "user default on nopass ~* +@all" >etc/open
             add "$CONF" {lines}; "$BIN/postconfig"; on a
             add "$CONF" 'requirepass secret'; export REDISCLI_AUTH=secret
             start; redis-cli set key value; fail_over b; restart
