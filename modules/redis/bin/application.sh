@@ -83,18 +83,24 @@ edited_files() (
     PRODUCT_NAMES='' with_included "$REDIS_CONF" 8
 )
 
+# Prints the absolute path of the ACL file, if there is one.
+acl_file() {
+    set -- "$(setting aclfile)"
+    case $1 in '' | /*) say "$1" ;; *) say "${DATA%/}/$1" ;; esac
+}
+
 settings_files() {
     look_at_server 2>/dev/null || return 0
     with_included "$REDIS_CONF" 8
     # Only a file that was once a valid ACL file counts, because the server's user can name any.
-    set -- "$(setting aclfile)"
+    set -- "$(acl_file)"
     ! [ -s "${1%/*}/.${1##*/}.havre-good" ] || say "$1"
 }
 
 # Prints the set for carry.sh, if the ACL file is not replicated.
 user_sets() {
-    set -- "$(setting aclfile)"
-    case $1 in /*) is_replicated "$1" || say "shared$TAB$1" ;; esac
+    set -- "$(acl_file)"
+    [ -z "$1" ] || is_replicated "$1" || say "shared$TAB$1"
 }
 
 tls_settings() {
@@ -142,17 +148,18 @@ adopt_client_files() {
 publish_client_files() {
     publish_edits "$(start_stamp)" "$@"
     sets=$(user_sets)
-    [ -n "$sets" ] || return 0
-    open_copies
-    [ -z "$(say "$sets" | for_sets next_stamp)" ] || users_are_valid || return 0
-    say "$sets" | for_sets publish_set
-    keep_if_accepted users_are_valid "${sets#*"$TAB"}"
+    if [ -n "$sets" ]; then
+        open_copies
+        [ -z "$(say "$sets" | for_sets next_stamp)" ] || users_are_valid || return 0
+        say "$sets" | for_sets publish_set
+    fi
+    [ -z "$(acl_file)" ] || keep_if_accepted users_are_valid "$(acl_file)"
 }
 
 # The lines of an ACL file are also valid settings, apart from their quotes. The last argument makes
 # the server exit after reading them.
 users_are_valid() {
-    users=$(as_application timeout 5 cat -- "$(setting aclfile)") &&
+    users=$(as_application timeout 5 cat -- "$(acl_file)") &&
         ! say "$users" | grep -qvE '^\s*(user\s|$)' &&
         say "$users" | tr -d "\"'" | as_application timeout -k 1 "$ANSWER_LIMIT_S" "$SERVER" - \
             --port end-of-file 2>&1 | grep -q '^>>> .port.*end-of-file'
@@ -238,18 +245,16 @@ spare_absent_addresses() {
 
 # Succeeds if the ACL file has a default user that is not "nopass". Without such a line, that user
 # needs no password, whatever requirepass says.
-acl_file_demands_password() (
-    cd "$DATA" && [ -f "$(setting aclfile)" ] &&
-        timeout 5 grep -E '^\s*user\s+default(\s|$)' -- "$(setting aclfile)" |
+acl_file_demands_password() {
+    [ -f "$(acl_file)" ] && timeout 5 grep -E '^\s*user\s+default(\s|$)' -- "$(acl_file)" |
         grep -qivE '\snopass(\s|$)'
-)
+}
 
 # Replaces a new ACL file that is missing, or that would cancel the password, with the password and
 # the users with which the data were last served.
 drop_useless_acl_file() {
-    set -- "$(setting aclfile)"
-    case $1 in /*) ;; *) return 0 ;; esac
-    ! acl_file_demands_password && [ -n "$(carry served_lines dir)" ] &&
+    set -- "$(acl_file)"
+    [ -n "$1" ] && ! acl_file_demands_password && [ -n "$(carry served_lines dir)" ] &&
         [ -z "$(carry served_lines aclfile)" ] || return 0
     if [ -e "$1" ] || [ -s "${1%/*}/.${1##*/}.havre-good" ]; then
         { carry served_lines requirepass && carry served_lines 'user default'; } |
@@ -313,7 +318,7 @@ shuts_clients_out() {
 has_password() {
     if [ -z "$(setting aclfile)" ]; then
         [ -n "$(setting requirepass)" ] || say "$SETTINGS" | grep -q "^user default .* [\"']*[>#]"
-    elif (cd "$DATA" && [ -f "$(setting aclfile)" ]); then
+    elif [ -f "$(acl_file)" ]; then
         acl_file_demands_password
     fi
 }

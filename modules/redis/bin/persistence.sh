@@ -147,9 +147,8 @@ default_user_suffices() {
 # Puts the checker's user into the server's files, if the default user may be unable to make it.
 provide_user() {
     rm -f -- "$AS_DEFAULT"
-    users=$(setting aclfile) was_refused=no
+    users=$(acl_file) was_refused=no
     ! reset_failures || was_refused=yes
-    case $users in '' | /*) ;; *) users=$DATA/$users ;; esac
     # The server accepts no line for a user beside an ACL file.
     [ -z "$users" ] || ! say "$SETTINGS" | grep -qi "^user $OWN_USER " || put_own_line ''
     [ "${ACCEPT_LOSS:-no}" != yes ] || return 0
@@ -559,8 +558,8 @@ may_be_acknowledged() {
 
 # Succeeds if the default user may not write every key with every command.
 is_default_user_limited() {
-    { say "$SETTINGS" && (cd -- "$DATA" && as_owner_of . timeout 5 cat -- "$(setting aclfile)"); } \
-        2>/dev/null | tr -d '\r' | grep -E '^\s*user\s+default\s' | tail -n 1 |
+    { say "$SETTINGS" && as_owner_of "$DATA/." timeout 5 cat -- "$(acl_file)"; } 2>/dev/null |
+        tr -d '\r' | grep -E '^\s*user\s+default\s' | tail -n 1 |
         grep -qvE ' (~[*]|allkeys) (.* )?([+]@all|allcommands)( [^-]\S*)*\s*$'
 }
 

@@ -499,6 +499,7 @@ fn redis_serves_as_the_primary_did_if_only_this_node_names_something_unusable() 
         (r#""aclfile $TOP/absent/acl""#, "aclfile"),
         (r#""aclfile $TOP/etc/users" 'protected-mode yes'"#, "aclfile"),
         (r#""aclfile $TOP/etc/open""#, "aclfile"),
+        ("'aclfile absent.acl'", "aclfile"),
         ("'requirepass secret' 'tls-port 6380' 'tls-key-file /absent'", "tls-key-file"),
         ("'requirepass secret' 'bind 10.0.0.1'", "aclfile"),
     ] {
@@ -509,6 +510,21 @@ fn redis_serves_as_the_primary_did_if_only_this_node_names_something_unusable() 
             add "$CONF" 'requirepass secret'; export REDISCLI_AUTH=secret
             start; redis-cli set key value; fail_over b; restart
             expect 'value secret' eval 'redis-cli -h 10.0.0.9 get key; show requirepass {name}'"#
+        );
+        run("redis", &steps);
+    }
+}
+
+#[test]
+fn the_users_of_a_new_acl_file_follow_and_outlast_a_wrong_edit() {
+    for (file, named) in [("etc/acl", "$TOP/etc/acl"), ("data/acl", "acl")] {
+        let steps = format!(
+            r#"start; redis-cli set key value; check; export REDISCLI_AUTH=secret
+            add {file} 'user default on >secret ~* +@all' 'user shop on >secret ~* +get'
+            chown nobody {file}; add "$CONF" "aclfile {named}"; restart; check; fail_over b
+            expect value redis-cli --user shop get key
+            check; add {file} 'user shop on wrong'; check; fail_over a; restart
+            expect value redis-cli --user shop get key"#
         );
         run("redis", &steps);
     }
