@@ -47,6 +47,7 @@
 //! | What does a resync free before it copies? | `files/resync/source/pruning.rs` | `prune` |
 //! | What does a resync copy of a directory? | `files/resync/source.rs` | `copy` |
 //! | What does a resync copy of a disk? | `blocks/source/copying.rs` | `next_read` |
+//! | Which overwritten blocks does a resync keep? | `overwritten.rs` | `keep` |
 //! | What must a refresh of the frozen copy visit? | `frozen/tracking.rs` | `try_note` |
 //! | When is the frozen copy consistent? | `frozen/refresh.rs` | `advance` |
 
@@ -56,6 +57,7 @@ mod error;
 pub mod files;
 pub mod frozen;
 pub mod fs;
+pub mod overwritten;
 pub mod verify;
 
 pub use error::ReplicationError;

@@ -70,6 +70,14 @@ impl BlockGeometry {
         }
     }
 
+    /// Returns the pieces that differ, as a bit set. `digests` holds this node's digests of a
+    /// region, followed by the source's.
+    pub fn differing(self, digests: &[u8]) -> u64 {
+        let (own, others) = digests.split_at(self.digests_bytes());
+        let pairs = own.chunks(DIGEST_BYTES).zip(others.chunks(DIGEST_BYTES)).zip(0..);
+        pairs.map(|((own, other), piece)| u64::from(own != other) << piece).sum()
+    }
+
     /// Returns the region that contains the first byte of `extent`.
     pub const fn dirty_region_at(self, extent: DiskExtent) -> DirtyRegionId {
         dirty_region_of(extent.disk, extent.offset / self.region_bytes)

@@ -22,7 +22,6 @@ use havre_core::{
 use super::{
     BlockBuffer, BlockDisks, DiskExtent, DiskFailure, DiskJob, DiskWork, JobQueue, REQUESTS_MAX,
     frame::{BlockStep, key_of, number_in},
-    geometry::DIGEST_BYTES,
     place_of,
     work::JobPurpose,
 };
@@ -178,10 +177,8 @@ impl<H: BlockTargetHost> BlockTarget<H> {
         let geometry = self.host.disks().geometry();
         let (dirty_region, body) = match job.work {
             DiskWork::Digest { region, .. } => {
-                let (own, others) = job.buffer.split_at(geometry.digests_bytes());
-                let pairs = own.chunks(DIGEST_BYTES).zip(others.chunks(DIGEST_BYTES)).zip(0..);
-                let differing = pairs.map(|((own, other), piece)| u64::from(own != other) << piece);
-                (geometry.dirty_region_at(region), differing.sum::<u64>().to_le_bytes().to_vec())
+                let differing = geometry.differing(&job.buffer);
+                (geometry.dirty_region_at(region), differing.to_le_bytes().to_vec())
             }
             DiskWork::Survey { .. } => (
                 DirtyRegionId::EVERYTHING,

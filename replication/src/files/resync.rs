@@ -17,5 +17,5 @@ mod target;
 pub use link::{CopyStop, CopyTally, StepLink};
 pub use scan::{copy_size, tree_size};
 pub use source::ResyncSource;
-pub use target::ResyncTarget;
 pub(super) use target::set_attributes;
+pub use target::{ResyncTarget, delete_archives};

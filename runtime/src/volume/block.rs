@@ -15,6 +15,7 @@ mod file;
 mod frozen;
 mod image;
 mod label;
+mod overwritten;
 mod port;
 mod precopy;
 mod quarantine;

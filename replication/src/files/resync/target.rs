@@ -25,13 +25,16 @@ use crate::{
         removal,
     },
     fs::{self, EntryOf, Handle, InodeKind, InodeStatus, NewEntry, found},
+    overwritten::OverwrittenBlocks,
 };
 
 mod linked;
+mod overwritten;
 mod patched;
 mod pruning;
 mod writing;
 
+pub use self::overwritten::delete_archives;
 pub(in crate::files) use self::writing::set_attributes;
 use self::{
     linked::LinkGroups,
@@ -57,6 +60,7 @@ pub struct ResyncTarget {
     /// The file that is being written.
     open: Option<RewrittenFile>,
     patched: PatchedFiles,
+    overwritten: OverwrittenBlocks,
     /// The file that is being compared, and how many bytes from its start were found to be equal.
     equal: Option<(Location, u64)>,
     /// The number of *displaced* directories. These held excluded files, and were quarantined
@@ -86,7 +90,9 @@ impl ResyncTarget {
     /// Creates the target's half of a resync. If a quarantine is given, files that differ are
     /// quarantined before they are changed. `stamp` is the current time in seconds since 1970.
     pub fn new(quarantine: Option<FileQuarantine>, stamp: u64, protocol: u16) -> Self {
-        Self { quarantine, stamp, is_exact: protocol >= STREAM_PROTOCOL_LINKS, ..Self::default() }
+        let (is_exact, overwritten) =
+            (protocol >= STREAM_PROTOCOL_LINKS, OverwrittenBlocks::new(stamp));
+        Self { quarantine, is_exact, overwritten, stamp, ..Self::default() }
     }
 
     /// If `rewriting` is true, makes the target request all data instead of comparing it. This is
@@ -110,6 +116,7 @@ impl ResyncTarget {
         payload: &[u8],
     ) -> io::Result<Option<StepAnswer>> {
         let answer = self.perform(SecondaryCopy { places, dirty }, step, payload);
+        step.places()[0].inspect(|place| self.sync_blocks(places, place));
         if answer.as_ref().is_err_and(|error| error.kind() == ErrorKind::StorageFull) {
             self.give_up_patched(SecondaryCopy { places, dirty }, step.places()[0])?;
         }
@@ -179,7 +186,7 @@ impl ResyncTarget {
 
     fn compare(
         &mut self,
-        places: &ReplicatedDirectories,
+        places: &mut ReplicatedDirectories,
         file: &Location,
         (open, status): (Handle, InodeStatus),
         FileRegion { size, index }: FileRegion,
@@ -196,7 +203,9 @@ impl ResyncTarget {
             self.found_equal(file, places.geometry().region(index, size));
         }
         let blocks = (0..digests.len()).filter(|at| own.get(*at) != digests.get(*at));
-        Ok(StepAnswer::Blocks(blocks.filter_map(|at| u16::try_from(at).ok()).collect()))
+        let blocks = Vec::from_iter(blocks.filter_map(|at| u16::try_from(at).ok()));
+        self.keep_blocks(places, (file, index), &blocks)?;
+        Ok(StepAnswer::Blocks(blocks))
     }
 
     /// Tracks how much of a file has been found to be equal, so that a completely equal file is
@@ -384,7 +393,10 @@ impl ResyncTarget {
                     self.note_replicated(places, place)?;
                     return set_entry_attributes((&*dir, name), entry, &own);
                 }
-                Some(false) if is_replaced => want(MissingPart::Content),
+                Some(false) if is_replaced => {
+                    self.keep_blocks(places, (place, 0), &[0])?;
+                    want(MissingPart::Content);
+                }
                 // Update the file in place, because it may have another name. That name may exist
                 // on this node already, or may come later in the listing.
                 Some(false) | None => want(MissingPart::Comparison),

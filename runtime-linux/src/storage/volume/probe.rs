@@ -10,7 +10,11 @@ use std::{
 };
 
 use havre_core::effect::Outcome;
-use havre_replication::{files::housekeeping, fs::FileHandle};
+use havre_replication::{
+    files::{housekeeping, resync::delete_archives},
+    fs::FileHandle,
+    overwritten::FREE_BYTES_MIN,
+};
 use havre_runtime::{
     system::storage::{DiskProbe, worst_of},
     volume::room::usable_bytes,
@@ -94,8 +98,15 @@ impl ProbedDirectories {
         worst_of(self.paths.iter().enumerate().filter_map(|(index, path)| {
             let root = self.root(index)?;
             let about = root.as_ref().ok().and_then(|root| rustix::fs::fstatvfs(root).ok());
-            let outcome = probe.through(path, root.and_then(|root| open_probe(&root)));
-            Some((path.as_path(), outcome, about.as_ref().and_then(usable_bytes)))
+            let free = about.as_ref().and_then(usable_bytes);
+            let root = root.and_then(|root| duplicate(root.as_fd()));
+            if let Ok(root) = &root
+                && free.is_some_and(|free| free < FREE_BYTES_MIN)
+            {
+                delete_archives(&**root);
+            }
+            let outcome = probe.through(path, root.and_then(|root| open_probe(&*root)));
+            Some((path.as_path(), outcome, free))
         }))
     }
 
@@ -112,7 +123,41 @@ impl ProbedDirectories {
 /// Opens the probe file in the `.havre` folder. Fails for a replicated directory that has never
 /// been used, which lacks the folder. That failure is harmless, because an unused directory has no
 /// data to lose.
-fn open_probe(root: &OwnedFd) -> io::Result<File> {
-    let own = housekeeping::open(&*duplicate(root.as_fd())?)?;
+fn open_probe(root: &dyn FileHandle) -> io::Result<File> {
+    let own = housekeeping::open(root)?;
     open_own_file(&*own, housekeeping::PROBE, OFlags::WRONLY | OFlags::CREATE)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{fs, os::unix::fs::DirBuilderExt as _, time::Duration};
+
+    use havre_core::ids::ModuleId;
+    use havre_harness::need;
+    use rustix::{mount, thread::UnshareFlags};
+
+    use super::*;
+    use crate::process::namespace;
+
+    #[test]
+    fn the_archive_of_overwritten_blocks_gives_way_on_a_nearly_full_disk() {
+        need::root();
+        let top = tempfile::tempdir().expect("tempdir");
+        namespace::on_own_thread(|| {
+            namespace::unshare(UnshareFlags::NEWNS).expect("root may unshare");
+            let private = mount::MountPropagationFlags::PRIVATE | mount::MountPropagationFlags::REC;
+            mount::mount_change("/", private).expect("private");
+            mount::mount("test", top.path(), "tmpfs", mount::MountFlags::empty(), c"size=65m")
+                .expect("mount");
+            let folder = top.path().join(".havre/overwritten");
+            fs::DirBuilder::new().recursive(true).mode(0o700).create(&folder).expect("mkdir");
+            let (paths, access) = (vec![top.path().to_owned()], ProbeAccess::ByName.into());
+            let directories = ProbedDirectories { paths, access };
+            for (bytes, is_kept) in [(1, true), (2 << 20, false)] {
+                fs::write(folder.join("latest.tar"), vec![1; bytes]).expect("write");
+                directories.probe(DiskProbe { module: ModuleId(1), max_age: Duration::ZERO });
+                assert_eq!(folder.join("latest.tar").exists(), is_kept);
+            }
+        });
+    }
 }

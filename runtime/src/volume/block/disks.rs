@@ -18,6 +18,7 @@ use super::{
     BlockSettings, DISKS_MAX, DiskExtent, DiskImage, frozen,
     image::DirtyPart,
     label::{ImageNotes, ImageUse, describe_foreign},
+    overwritten::OverwrittenPieces,
     quarantine::{self, ImageQuarantine},
 };
 use crate::system::store::Store;
@@ -33,6 +34,7 @@ struct FoundImage {
 pub(super) struct ModuleDisks {
     images: Vec<DiskImage>,
     notes: ImageNotes,
+    pub(super) overwritten: OverwrittenPieces,
 }
 
 impl ModuleDisks {
@@ -119,7 +121,8 @@ impl ModuleDisks {
         ensure!(settings.images.len() <= DISKS_MAX, "a module has at most {DISKS_MAX} disks");
         let notes = ImageNotes(Store::open(&settings.notes)?);
         notes.leave_out_others(&settings.images)?;
-        Ok(Self { images: Vec::new(), notes })
+        let overwritten = OverwrittenPieces::new(settings.system.free_bytes);
+        Ok(Self { images: Vec::new(), notes, overwritten })
     }
 
     fn find(&self, settings: &BlockSettings, path: &Path) -> Result<FoundImage> {

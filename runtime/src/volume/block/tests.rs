@@ -127,6 +127,35 @@ fn only_the_writes_of_a_standalone_primary_are_copied_after_its_power_cut() {
 }
 
 #[test]
+fn a_resync_archives_the_intact_version_of_a_damaged_block_until_the_disk_is_nearly_full() {
+    static FREE_BYTES: AtomicU64 = AtomicU64::new(1 << 30);
+    let [mut source, mut target] = pair(Received);
+    target.settings.system.free_bytes = |_| Some(FREE_BYTES.load(SeqCst));
+    target.restart_with(2);
+    let offset = REGION_BYTES + PIECE_BYTES as u64;
+    source.initiator(1).write(offset, &blocks_of(7, 1)).expect("a write");
+    target.catch_up(1);
+    assert_equal(&source, &target);
+    source.serve(2);
+    source.initiator(1).write(REGION_BYTES, &blocks_of(2, 1)).expect("a write");
+    source.reboot(&mut Rng::new(1));
+    source.disks()[1].state().blocks.insert(HEADER_BYTES + offset, blocks_of(0xbad, 1));
+    source.serve(2);
+    target.catch_up(2);
+    assert_equal(&source, &target);
+
+    let path = target.settings.images[1].with_added_extension("overwritten").join("latest.tar");
+    let archive = std::fs::read(&path).expect("an archive");
+    assert!(String::from_utf8_lossy(&archive[..100]).contains(&format!("/disk.img/{offset}\0")));
+    assert!(archive.len() == 512 + PIECE_BYTES && archive[512..].starts_with(&blocks_of(7, 1)));
+    for (free, is_kept) in [(64 << 20, true), (63 << 20, false)] {
+        FREE_BYTES.store(free, SeqCst);
+        target.probe();
+        assert_eq!(path.exists(), is_kept);
+    }
+}
+
+#[test]
 fn a_flush_waits_for_the_standalone_command_and_fails_at_a_fence() {
     for command in [VolumeRequest::Standalone { generation: generation(2) }, VolumeRequest::Fence] {
         let [mut source, mut target] = pair(Received);

@@ -18,7 +18,7 @@ use havre_core::{
     ids::{ModuleId, NodeId},
     status::StorageTarget,
 };
-use havre_replication::driver::DataPathDriver as _;
+use havre_replication::{driver::DataPathDriver as _, overwritten::FREE_BYTES_MIN};
 use tokio::sync::{mpsc, oneshot};
 
 use super::{BlockSettings, DiskAccess, role::BlockRoles, waker::LoopWaker};
@@ -110,7 +110,11 @@ impl DataPath for BlockVolume {
                 let used = images.iter().filter(|image| image.try_exists().unwrap_or(true));
                 worst_of(used.map(|image| {
                     let outcome = probe.at(&image.with_extension(PROBE_FILE));
-                    (image.as_path(), outcome, image.parent().and_then(free_bytes))
+                    let free = image.parent().and_then(free_bytes);
+                    if free.is_some_and(|free| free < FREE_BYTES_MIN) {
+                        super::overwritten::delete_archives(image);
+                    }
+                    (image.as_path(), outcome, free)
                 }))
             })
             .await

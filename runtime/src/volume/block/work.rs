@@ -26,7 +26,12 @@ pub(super) fn perform(
         DiskWork::Digest { region, shape } => {
             return on(region, &mut |image| {
                 shape.map_or(Ok(()), |shape| image.take_shape(shape))?;
-                digest(image, region, buffer, scratch)
+                digest(image, region, buffer, scratch)?;
+                // Only a target is told the shape.
+                if shape.is_some() {
+                    disks.overwritten.keep(image, region, buffer);
+                }
+                Ok(())
             });
         }
         DiskWork::Survey { region, shape } => {

@@ -25,6 +25,7 @@ use havre_replication::files::{
 use proptest::prelude::*;
 use tempfile::{TempDir, tempdir};
 
+mod overwritten;
 mod quarantine;
 mod savings;
 

@@ -7,14 +7,16 @@ use std::{
         LazyLock,
         atomic::{AtomicU16, Ordering},
     },
+    time::Duration,
 };
 
 use havre_core::{
     config::module::BarrierAcknowledgement,
-    effect::{OverwriteRight, VolumeEvent, VolumeRequest},
+    effect::{OverwriteRight, StorageProbe, VolumeEvent, VolumeRequest},
     generation::{Generation, Origin},
     ids::NodeId,
     rng::Rng,
+    status::StorageTarget,
     time::Instant,
 };
 use tokio::sync::mpsc::UnboundedReceiver;
@@ -25,6 +27,7 @@ use crate::{
     volume::{
         block::{BlockSettings, BlockSystem, BlockVolume, DiskAccess, DiskImage},
         link::PeerLink,
+        path::DataPath as _,
         testkit::until,
     },
 };
@@ -97,6 +100,13 @@ impl TestNode {
     pub(super) fn serve(&self, number: u32) {
         self.command(VolumeRequest::Serve { generation: generation(number), held: false });
         self.command(VolumeRequest::Admit { peer: NodeId(1), full: false });
+    }
+
+    pub(super) fn probe(&self) {
+        let (volume, _) = self.volume.as_ref().expect("it runs");
+        let probe = StorageProbe { target: StorageTarget::DataDisk, max_age: Duration::ZERO };
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
+        runtime.expect("a runtime").block_on(volume.command(VolumeRequest::Probe(probe)));
     }
 
     pub(super) fn close(&self) {
