@@ -108,7 +108,7 @@ pub struct AskedPaths {
     pub knocked: Vec<(NodeId, IpAddr)>,
     /// Whether the probe must fill in [`PathFinding::settings`].
     pub wants_settings: bool,
-    /// The client that [`PathFinding::has_echo`] is about.
+    /// The client that [`PathFinding::ping`] is about.
     pub pinged: Option<Ipv4Addr>,
 }
 
@@ -147,9 +147,19 @@ pub struct PathFinding {
     pub is_overloaded: bool,
     /// A number that changes with this node's firewall and gateways.
     pub settings: Option<u64>,
-    pub has_echo: bool,
+    pub ping: PingResult,
     /// How the gateway to the first client has replied, if that client has one.
     pub gateway: Option<ReplyDelay>,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PingResult {
+    /// Nothing has come back, or no ping was sent.
+    #[default]
+    Silent,
+    /// A router has reported that it cannot deliver the ping.
+    Bounced,
+    Echo,
 }
 
 /// Which of two requests a host has answered. The order goes from good to bad.

@@ -10,7 +10,7 @@ use std::{net::Ipv4Addr, time::Duration};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    probe::{AskedPaths, ClientHandshakes, PathFinding},
+    probe::{AskedPaths, ClientHandshakes, PathFinding, PingResult},
     time::Instant,
 };
 
@@ -107,8 +107,8 @@ impl ClientBlame {
         }
         let has_changed = self.spell.as_mut().is_some_and(|it| {
             let is_back = it.lost_client.is_some()
-                && !*it.had_echo.get_or_insert(found.has_echo)
-                && found.has_echo;
+                && !*it.had_echo.get_or_insert(found.ping == PingResult::Echo)
+                && found.ping == PingResult::Echo;
             let differs = |settings| *it.settings.get_or_insert(settings) != settings;
             found.settings.is_some_and(differs) || is_back
         });
@@ -253,7 +253,7 @@ mod tests {
     fn an_echo_or_a_new_fault_of_the_other_node_ends_the_blame() {
         let mut node = BlamedNode::default();
         assert!(node.run(20, losing(1, 1, false)) && node.run(100, idle(0)));
-        assert!(!node.run(2, PathFinding { has_echo: true, ..idle(0) }));
+        assert!(!node.run(2, PathFinding { ping: PingResult::Echo, ..idle(0) }));
         assert!(node.run(20, refusing(1, 1)) && node.run(100, idle(0)));
         node.are_others_bad = true;
         assert!(!node.run(2, idle(0)));

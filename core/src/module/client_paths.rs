@@ -7,7 +7,7 @@
 //! accept or refuse a connection. Neither result depends on the node's role, so nothing flaps.
 //! A firewall may treat clients otherwise than nodes, so [what happens to
 //! them](super::client_blame) overrules the knocks. A node without clients cannot see a fault
-//! beyond its gateway in that way, so the nodes also compare who gets a client's echo.
+//! beyond its gateway in that way, so the nodes also compare what becomes of their pings.
 //!
 //! Source: docs/adr/0030-protection-without-staff.md
 
@@ -19,7 +19,7 @@ use super::client_blame::{BlamedFor, ClientBlame};
 use crate::{
     ids::NodeId,
     mutant::{self, Mutant},
-    probe::{AskedPaths, PathFinding},
+    probe::{AskedPaths, PathFinding, PingResult},
     time::Instant,
     wire::message::{ClientPaths, ClientReach, ClientRoutes, PortKnock},
 };
@@ -64,7 +64,7 @@ impl PathDeficit {
                 "this node's replies have not reached its clients; check its routes and its gateway"
             }
             Self::Echo => {
-                "a client answers the pings of another node, but not of this one; check this \
+                "this node's pings do not reach a client, unlike those of another node; check this \
                  node's routes, its gateway and the firewalls on the way"
             }
         }
@@ -114,9 +114,9 @@ pub(super) struct PathComparison {
     /// Since when this node misses the named client, even if it reaches others.
     misses_since: Option<Instant>,
     probes: u32,
-    /// The client that has answered the last ping.
-    echoing: Option<Ipv4Addr>,
-    /// Since when only another node gets that client's echo.
+    /// The client that was last pinged, and the result.
+    last_ping: Option<(Ipv4Addr, PingResult)>,
+    /// Since when only another node gets that client's echo, or only this node's pings bounce.
     lacks_echo_since: Option<Instant>,
     /// Whether this node has served its clients meanwhile, so that only the pings are blocked.
     are_pings_blocked: bool,
@@ -142,11 +142,12 @@ impl PathComparison {
 
     fn note_echo(&mut self, found: PathFinding) {
         if let Some(pinged) = self.pinged() {
-            self.echoing = found.has_echo.then_some(pinged);
+            self.last_ping = Some((pinged, found.ping));
         }
         self.probes = self.probes.wrapping_add(1);
         self.are_pings_blocked |= found.handshakes.has_accepted && self.lacks_echo_since.is_some();
-        self.are_pings_blocked &= self.echoing.is_none() && found.handshakes.lost == 0;
+        let has_echo = self.last_ping.is_some_and(|it| it.1 == PingResult::Echo);
+        self.are_pings_blocked &= !has_echo && found.handshakes.lost == 0;
     }
 
     pub(super) fn note(&mut self, now: Instant, own: &mut ClientPaths, found: PathFinding) {
@@ -155,12 +156,14 @@ impl PathComparison {
         self.client = found.client.or(self.named).or(self.client);
         // The nodes then ping the lost client, which shows whether its own line is bad.
         let lost_client = found.handshakes.lost_client.filter(|it| Some(*it) != self.client);
+        let ping = self.last_ping.filter(|it| Some(it.0) == self.client).map(|it| it.1);
         (own.routes, own.client) = match found {
             PathFinding { client: None, .. } => (ClientRoutes::None, self.client),
             PathFinding { lacks_named_client: true, .. } => (ClientRoutes::Some, self.client),
             PathFinding { stranded_client: client @ Some(_), .. } => (ClientRoutes::Asks, client),
             _ if lost_client.is_some() => (ClientRoutes::Asks, lost_client),
-            _ if self.echoing == self.client => (ClientRoutes::Echoes, self.client),
+            _ if ping == Some(PingResult::Echo) => (ClientRoutes::Echoes, self.client),
+            _ if ping == Some(PingResult::Bounced) => (ClientRoutes::Bounces, self.client),
             _ => (ClientRoutes::All, self.client),
         };
         own.port = found.port.or(own.port);
@@ -203,9 +206,16 @@ impl PathComparison {
     pub(super) fn compare(&mut self, now: Instant, own: ClientReach, others: &[ClientReach]) {
         let client_of = |routes| others.iter().find(|it| it.paths.routes == routes)?.paths.client;
         let echoing = client_of(ClientRoutes::Echoes);
-        self.named = client_of(ClientRoutes::Some).or(echoing).or(client_of(ClientRoutes::All));
-        let lacks_echo = own.paths.routes == ClientRoutes::All && echoing == own.paths.client;
-        self.lacks_echo_since = since(self.lacks_echo_since, lacks_echo && echoing.is_some(), now);
+        let unbounced = echoing.or(client_of(ClientRoutes::All));
+        self.named =
+            client_of(ClientRoutes::Some).or(unbounced).or(client_of(ClientRoutes::Bounces));
+        let better = match own.paths.routes {
+            ClientRoutes::All => echoing,
+            ClientRoutes::Bounces => unbounced,
+            _ => None,
+        };
+        let lacks_echo = better.is_some() && better == own.paths.client;
+        self.lacks_echo_since = since(self.lacks_echo_since, lacks_echo, now);
         self.named_port = others.iter().filter_map(|it| it.paths.port).min();
         let differences = || others.iter().filter_map(|it| difference(own, *it));
         self.deficit = differences().find(|it| it.0.is_lt()).map(|it| it.1);
@@ -250,7 +260,7 @@ impl PathComparison {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use super::{PingResult::*, *};
     use crate::{probe::ClientHandshakes, wire::message::ReachExtent};
 
     fn reach() -> ClientReach {
@@ -297,27 +307,29 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_echo_is_a_problem_only_beside_an_echo_and_until_clients_are_served() {
+    fn a_failed_ping_is_a_problem_only_beside_a_better_one_and_until_clients_are_served() {
         let client = Some(Ipv4Addr::new(10, 2, 0, 1));
         let (mut paths, mut own, mut now) = (PathComparison::default(), reach(), Instant::ZERO);
-        let mut problem_after = |routes, has_echo: bool, has_accepted| {
+        let mut problem_after = |routes, ping, has_accepted| {
             let other = ClientReach { paths: ClientPaths { client, routes, ..own.paths }, ..own };
             for _ in 0..15 {
                 now += Duration::from_secs(2);
-                let has_echo = has_echo && paths.asked().pinged == client;
+                let ping = if paths.asked().pinged == client { ping } else { Silent };
                 let handshakes = ClientHandshakes { has_accepted, ..Default::default() };
-                let found = PathFinding { client, has_echo, handshakes, ..Default::default() };
+                let found = PathFinding { client, ping, handshakes, ..Default::default() };
                 paths.note(now, &mut own.paths, found);
                 paths.compare(now, own, &[other]);
             }
             assert_eq!(paths.handicap(false), None);
             paths.problem()
         };
-        assert_eq!(problem_after(ClientRoutes::All, false, false), None);
-        assert_eq!(problem_after(ClientRoutes::Echoes, false, false), Some(PathDeficit::Echo));
-        assert_eq!(problem_after(ClientRoutes::Echoes, true, false), None);
-        assert_eq!(problem_after(ClientRoutes::Echoes, false, true), None);
-        assert_eq!(problem_after(ClientRoutes::Echoes, false, false), None);
+        assert_eq!(problem_after(ClientRoutes::Bounces, Bounced, false), None);
+        assert_eq!(problem_after(ClientRoutes::All, Bounced, false), Some(PathDeficit::Echo));
+        assert_eq!(problem_after(ClientRoutes::All, Silent, false), None);
+        assert_eq!(problem_after(ClientRoutes::Echoes, Silent, false), Some(PathDeficit::Echo));
+        assert_eq!(problem_after(ClientRoutes::Echoes, Echo, false), None);
+        assert_eq!(problem_after(ClientRoutes::Echoes, Silent, true), None);
+        assert_eq!(problem_after(ClientRoutes::Echoes, Silent, false), None);
     }
 
     #[test]
@@ -333,7 +345,10 @@ mod tests {
                 let is_lost = serves && round > 10;
                 let found = PathFinding {
                     client: asked.clients.first().copied().or(serves.then_some(near)),
-                    has_echo: asked.pinged == Some(near) || !serves && is_reached_by_other,
+                    ping: match asked.pinged == Some(near) || !serves && is_reached_by_other {
+                        true => Echo,
+                        false => Silent,
+                    },
                     knock: Some(PortKnock { node: NodeId(0), open: 1 }),
                     handshakes: ClientHandshakes {
                         has_accepted: serves,

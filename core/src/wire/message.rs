@@ -159,6 +159,8 @@ pub enum ClientRoutes {
     Asks,
     /// It reaches both, and the client that it names also answers its pings.
     Echoes,
+    /// It has a route to both, but a router bounces its pings to the client that it names.
+    Bounces,
 }
 
 impl ClientPaths {

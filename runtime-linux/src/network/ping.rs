@@ -6,12 +6,14 @@
 //! Sources: icmp(7); RFC 792; RFC 4443 section 4.
 
 use std::{
+    cell::Cell,
     io,
-    net::{IpAddr, SocketAddr},
+    net::{IpAddr, Ipv4Addr, SocketAddr},
     os::fd::OwnedFd,
     time::{Duration, Instant},
 };
 
+use havre_core::probe::PingResult;
 use havre_runtime::network::cluster::random;
 use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
@@ -27,18 +29,34 @@ use havre_runtime::network::checksum::checksum;
 const REPEAT: Duration = Duration::from_millis(250);
 const REQUEST_V4: u8 = 8;
 const REPLY_V4: u8 = 0;
+/// The errors "destination unreachable" and "time exceeded".
+const BOUNCES_V4: [u8; 2] = [3, 11];
 const REQUEST_V6: u8 = 128;
 const REPLY_V6: u8 = 129;
 
 /// Returns whether any of these hosts replies within `limit`. Blocks until one replies or `limit`
 /// has passed.
 pub fn any_answers(targets: &[IpAddr], limit: Duration) -> bool {
-    let begun = Instant::now();
-    let probes: Vec<EchoTarget> =
-        targets.iter().filter_map(|target| EchoTarget::open(*target).ok()).collect();
-    let mut sequence = 0;
+    let probes = Vec::from_iter(targets.iter().filter_map(|it| EchoTarget::open(*it).ok()));
+    await_echo(&probes, limit)
+}
+
+/// Pings one host, and also notices a router's error. That needs a raw socket.
+pub fn trace(target: Ipv4Addr, limit: Duration) -> PingResult {
+    let Ok(probe) = EchoTarget::open_as(target.into(), SocketType::RAW) else {
+        return PingResult::Silent;
+    };
+    match await_echo(std::slice::from_ref(&probe), limit) {
+        true => PingResult::Echo,
+        false if probe.has_bounced.get() => PingResult::Bounced,
+        false => PingResult::Silent,
+    }
+}
+
+fn await_echo(probes: &[EchoTarget], limit: Duration) -> bool {
+    let (begun, mut sequence) = (Instant::now(), 0);
     while begun.elapsed() < limit && !probes.is_empty() {
-        for probe in &probes {
+        for probe in probes {
             // Ignore errors. If there is no route to the host now, there may be one at the next
             // attempt.
             let _ = probe.send_echo(sequence);
@@ -49,7 +67,7 @@ pub fn any_answers(targets: &[IpAddr], limit: Duration) -> bool {
             if probes.iter().any(EchoTarget::answered) {
                 return true;
             }
-            wait(&probes, rest);
+            wait(probes, rest);
         }
     }
     probes.iter().any(EchoTarget::answered)
@@ -71,21 +89,23 @@ struct EchoTarget {
     /// Whether this is a raw socket. On a raw socket, IPv4 replies begin with the IP header.
     raw: bool,
     token: [u8; 8],
+    has_bounced: Cell<bool>,
 }
 
 impl EchoTarget {
     fn open(target: IpAddr) -> io::Result<Self> {
+        Self::open_as(target, SocketType::DGRAM).or_else(|_| Self::open_as(target, SocketType::RAW))
+    }
+
+    fn open_as(target: IpAddr, kind: SocketType) -> io::Result<Self> {
         let (family, protocol) = match target {
             IpAddr::V4(_) => (AddressFamily::INET, ipproto::ICMP),
             IpAddr::V6(_) => (AddressFamily::INET6, ipproto::ICMPV6),
         };
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
-        let open = |kind| socket_with(family, kind, flags, Some(protocol));
-        let (socket, raw) = match open(SocketType::DGRAM) {
-            Ok(socket) => (socket, false),
-            Err(_) => (open(SocketType::RAW)?, true),
-        };
-        Ok(Self { socket, target, raw, token: random().map_err(io::Error::other)? })
+        let socket = socket_with(family, kind, flags, Some(protocol))?;
+        let (raw, token) = (kind == SocketType::RAW, random().map_err(io::Error::other)?);
+        Ok(Self { socket, target, raw, token, has_bounced: Cell::new(false) })
     }
 
     fn send_echo(&self, sequence: u16) -> io::Result<()> {
@@ -110,14 +130,14 @@ impl EchoTarget {
         while let Ok((length, _, from)) =
             recvfrom(&self.socket, &mut buffer[..], RecvFlags::empty())
         {
+            let mut packet = &buffer[..length];
+            if self.raw && self.target.is_ipv4() {
+                packet = payload_v4(packet);
+                self.has_bounced.update(|it| it || self.is_bounce(packet));
+            }
             let from = from.and_then(|from| SocketAddr::try_from(from).ok());
             if from.map(|from| from.ip()) != Some(self.target) {
                 continue;
-            }
-            let mut packet = &buffer[..length];
-            if self.raw && self.target.is_ipv4() {
-                let header = usize::from(packet.first().copied().unwrap_or(0) & 0x0f) * 4;
-                packet = packet.get(header..).unwrap_or_default();
             }
             let kind = if self.target.is_ipv4() { REPLY_V4 } else { REPLY_V6 };
             if packet.first() == Some(&kind) && packet.get(8..16) == Some(&self.token) {
@@ -126,6 +146,21 @@ impl EchoTarget {
         }
         false
     }
+
+    /// Returns whether an ICMP message is an error about a ping to this host. A router need not
+    /// quote more than the IP header and 8 bytes, so the token may be missing.
+    fn is_bounce(&self, message: &[u8]) -> bool {
+        let quoted = message.get(8..).unwrap_or_default();
+        let to = quoted.get(16..20).and_then(|it| <[u8; 4]>::try_from(it).ok());
+        message.first().is_some_and(|kind| BOUNCES_V4.contains(kind))
+            && to.map(IpAddr::from) == Some(self.target)
+            && payload_v4(quoted).starts_with(&[REQUEST_V4, 0])
+    }
+}
+
+fn payload_v4(packet: &[u8]) -> &[u8] {
+    let header = usize::from(packet.first().copied().unwrap_or(0) & 0x0f) * 4;
+    packet.get(header..).unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -159,11 +194,9 @@ mod tests {
 
     #[test]
     fn the_answer_of_another_host_does_not_count() {
-        let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
         let [asked, other] = ["127.0.0.1", "127.0.0.2"].map(|target| {
-            let socket =
-                socket_with(AddressFamily::INET, SocketType::RAW, flags, Some(ipproto::ICMP));
-            Some(EchoTarget { socket: socket.ok()?, target: ip(target), raw: true, token: [7; 8] })
+            let probe = EchoTarget::open_as(ip(target), SocketType::RAW).ok()?;
+            Some(EchoTarget { token: [7; 8], ..probe })
         });
         let (Some(asked), Some(other)) = (asked, other) else {
             need::missing("root");

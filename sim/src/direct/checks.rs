@@ -17,7 +17,9 @@ use havre_core::{
     effect::{Command, ModuleCommand, NodeInput, Outcome, ScriptName},
     ids::{CheckerId, OpId, RequestId},
     module::client_network,
-    probe::{AskedHosts, ClientHandshakes, Finding, PathFinding, Probe, Repliers, ReplyDelay},
+    probe::{
+        AskedHosts, ClientHandshakes, Finding, PathFinding, PingResult, Probe, Repliers, ReplyDelay,
+    },
     wire::message::PortKnock,
 };
 
@@ -212,7 +214,10 @@ impl DirectEngine<'_> {
             },
             is_overloaded: false,
             settings: paths.wants_settings.then_some(self.has_firewall(host).into()),
-            has_echo: paths.pinged == Some(first) && is_connected,
+            ping: match paths.pinged == Some(first) && is_connected {
+                true => PingResult::Echo,
+                false => PingResult::Silent,
+            },
             // The link to the first client stands for an uplink, which the third hosts do not use.
             gateway: (client == Some(first)).then(|| match self.is_lossy(host, HostId::C) {
                 true => ReplyDelay::Late,

@@ -13,7 +13,7 @@ use std::{
 };
 
 use havre_core::{
-    probe::{AskedHosts, ClientHandshakes, PathFinding, Repliers, ReplyDelay},
+    probe::{AskedHosts, ClientHandshakes, PathFinding, PingResult, Repliers, ReplyDelay},
     wire::message::PortKnock,
 };
 use havre_runtime::network::knock;
@@ -288,8 +288,8 @@ impl ProbedPaths {
             is_overloaded: self.is_overloaded(),
             settings: paths.wants_settings.then(|| network_settings(netlink)).transpose()?,
             gateway,
-            has_echo: (paths.pinged.filter(|_| !repliers.lacks_partner))
-                .is_some_and(|it| ping::any_answers(&[it.into()], REPLY_LIMIT * 2)),
+            ping: (paths.pinged.filter(|_| !repliers.lacks_partner))
+                .map_or(PingResult::Silent, |it| ping::trace(it, REPLY_LIMIT * 2)),
         })
     }
 
@@ -515,8 +515,18 @@ mod tests {
                 let found = probe(client, &[port]);
                 assert!(found.handshakes.is_refusing && !found.handshakes.has_accepted, "{port}");
                 assert_eq!(found.handshakes.lost_client, client.filter(|_| port != 83), "{port}");
-                assert!(found.has_echo);
+                assert_eq!(found.ping, PingResult::Echo);
                 assert!(found.settings != first.settings && found.stranded_client.is_none());
+            }
+
+            for (verdict, ping) in [
+                ("reject with icmp type net-unreachable", PingResult::Bounced),
+                ("drop", PingResult::Silent),
+            ] {
+                in_other(&other, || {
+                    shell(&format!("nft 'insert rule t c icmp type echo-request {verdict}'"));
+                });
+                assert_eq!(probe(client, &[83]).ping, ping);
             }
 
             for (route, is_lacked) in [
