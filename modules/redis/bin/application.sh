@@ -120,18 +120,25 @@ carry() {
     with_servers_copies "$@"
 }
 
+# Succeeds if a private server accepts the modules, and the users in the settings $1 or in the ACL
+# file's text $2. It notices a user's unknown command only just before it loads its data, so a
+# damaged snapshot makes it exit there.
+accepts_users() {
+    # shellcheck disable=SC2016 # for the inner shell
+    { say "$1" | grep -iE '^(user|loadmodule) '; say "${2:-}" | sed 's/^/#/'; } |
+        as_application sh -c 'folder=$(mktemp -d) && cd -- "$folder" || exit
+            cat >settings; sed -n "s/^#//p" settings >users; echo not a snapshot >dump.rdb
+            ! grep -q . users || echo aclfile users >>settings
+            timeout -k 1 "$1" "$0" ./settings --port 0 --unixsocket "$folder/socket"
+            rm -rf -- "$folder"' "$SERVER" "$ANSWER_LIMIT_S" 2>&1 |
+        grep 'Wrong signature' >/dev/null
+}
+
 # Succeeds if a server can start with the settings. The last argument makes it exit after reading
-# them. It notices a user's unknown command only just before it loads its data, so a damaged
-# snapshot makes it exit there.
+# them.
 accepts_edits() {
     as_application timeout -k 1 "$ANSWER_LIMIT_S" "$SERVER" "$REDIS_CONF" --port end-of-file 2>&1 |
-        grep -q '^>>> .port.*end-of-file' || return
-    # shellcheck disable=SC2016 # for the inner shell
-    say "$SETTINGS" | grep -iE '^(user|loadmodule) ' | as_application sh -c '
-        folder=$(mktemp -d) || exit
-        echo not a snapshot >"$folder/dump.rdb"
-        timeout -k 1 "$1" "$0" - --port 0 --unixsocket "$folder/socket" --dir "$folder"
-        rm -rf -- "$folder"' "$SERVER" "$ANSWER_LIMIT_S" 2>&1 | grep 'Wrong signature' >/dev/null
+        grep -q '^>>> .port.*end-of-file' && accepts_users "$SETTINGS"
 }
 
 served_settings() {
@@ -156,13 +163,9 @@ publish_client_files() {
     [ -z "$(acl_file)" ] || keep_if_accepted users_are_valid "$(acl_file)"
 }
 
-# The lines of an ACL file are also valid settings, apart from their quotes. The last argument makes
-# the server exit after reading them.
 users_are_valid() {
     users=$(as_application timeout 5 cat -- "$(acl_file)") &&
-        ! say "$users" | grep -qvE '^\s*(user\s|$)' &&
-        say "$users" | tr -d "\"'" | as_application timeout -k 1 "$ANSWER_LIMIT_S" "$SERVER" - \
-            --port end-of-file 2>&1 | grep -q '^>>> .port.*end-of-file'
+        accepts_users "$(say "$SETTINGS" | grep -i '^loadmodule ')" "$users"
 }
 
 before_attempts() {
