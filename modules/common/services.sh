@@ -24,6 +24,21 @@ SILENCE=${SAFEUSERVAR:-/run}/application-is-silent
 STARTED=${SAFEUSERVAR:-/run}/application-was-started
 # This file lists the routing rules that keep remote clients out.
 CLOSED_PORTS=${SAFEUSERVAR:-/run}/closed-ports
+# This file exists from this node's last refusal of damaged files until a start or a repair.
+REFUSED=${SAFEUSERVAR:-/run}/data-were-refused
+
+has_refused_data() {
+    [ -e "$REFUSED" ]
+}
+
+# A resync skips the damage, because nothing has marked it as dirty. A mark at the refusal could
+# send the damage to the other node, so the repair waits until this node is SECOND (exit code 4).
+repair_refused_copy() {
+    has_refused_data && { in_time "$SAFEBIN/havre" state -q; [ $? = 4 ]; } || return 0
+    # A comparison may take longer than a confcheck may.
+    { flock -n "$REFUSED" "$SAFEBIN/havre" verify --repair && rm -f -- "$REFUSED"; } \
+        >/dev/null 2>&1 &
+}
 
 in_order() {
     items_of "${SERVICES:-}"

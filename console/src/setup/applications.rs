@@ -107,7 +107,8 @@ const ON_LINUX: &[KnownApplication] = &[
         mode: ServiceMode::Mirror,
         template: template!(
             "postgresql": "carry.sh", "check_answer", "clients.sh", "durability.sh", "edits.sh",
-            "fallback.sh", "links.sh", "postgresql.sh", "start_prim", "stop_prim", "tls.sh"
+            "fallback.sh", "integrity.sh", "links.sh", "postgresql.sh", "start_prim", "stop_prim",
+            "tls.sh"
         ),
         questions: &[
             ADDRESS,

@@ -35,6 +35,7 @@ const TLS: &str = include_str!("../../../modules/common/tls.sh");
 const EDITS: &str = include_str!("../../../modules/common/edits.sh");
 const CLIENTS: &str = include_str!("../../../modules/postgresql/bin/clients.sh");
 const DURABILITY: &str = include_str!("../../../modules/postgresql/bin/durability.sh");
+const INTEGRITY: &str = include_str!("../../../modules/postgresql/bin/integrity.sh");
 const FUNCTIONS: &str = include_str!("../../../modules/postgresql/bin/postgresql.sh");
 const PRESTART: &str = include_str!("../../../modules/postgresql/bin/prestart");
 const START: &str = include_str!("../../../modules/postgresql/bin/start_prim");
@@ -101,6 +102,7 @@ impl PostgreSql {
             ("edits.sh", EDITS.to_owned()),
             ("clients.sh", CLIENTS.to_owned()),
             ("durability.sh", DURABILITY.to_owned()),
+            ("integrity.sh", INTEGRITY.to_owned()),
             ("postgresql.sh", format!("{places}{FUNCTIONS}")),
             ("prestart", PRESTART.to_owned()),
             ("start_prim", START.to_owned()),

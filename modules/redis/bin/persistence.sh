@@ -9,8 +9,6 @@ OWN_PASSWORD=.havre-checker
 AS_DEFAULT=${SAFEUSERVAR:-/run}/checker-is-default-user
 # This file has the fingerprint of the append-only files that were last found intact.
 INTACT=${SAFEUSERVAR:-/run}/log-is-intact
-# This file exists from this node's last refusal of damaged files until a start or a repair.
-REFUSED=${SAFEUSERVAR:-/run}/log-was-refused
 # These files are among the data. The first has the length up to which the append-only file is known
 # to be on disk, its name, and in a second line its time. The second exists from a refusal of that
 # file until it is replaced.
@@ -403,19 +401,6 @@ refuse_damage() {
     fail "$1, where writes may have been acknowledged. If the other node's copy is damaged too," \
         "stop the module, and restore the files from that node's quarantine or from a" \
         "backup${2:+, or give those writes up: $2}"
-}
-
-has_refused_data() {
-    [ -e "$REFUSED" ]
-}
-
-# A resync skips the damage, because nothing has marked it as dirty. A mark at the refusal could
-# send the damage to the other node, so the repair waits until this node is SECOND (exit code 4).
-repair_refused_copy() {
-    has_refused_data && { in_time "$SAFEBIN/havre" state -q; [ $? = 4 ]; } || return 0
-    # A comparison may take longer than a confcheck may.
-    { flock -n "$REFUSED" "$SAFEBIN/havre" verify --repair && rm -f -- "$REFUSED"; } \
-        >/dev/null 2>&1 &
 }
 
 # start_services calls this before anything writes to the replicated directory. If the settings must

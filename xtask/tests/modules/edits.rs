@@ -102,6 +102,32 @@ fn run(module: &str, steps: &str) {
 }
 
 #[test]
+fn postgresql_refuses_damage_before_it_writes_and_a_mere_gap_only_for_a_while() {
+    run(
+        "postgresql",
+        r#"status() { "$BIN/start_prim" >output 2>&1; echo $?; }
+        damage() { yes | dd of="$1" bs=16 seek=$(($2 / 16)) count=1 conv=notrunc status=none; }
+        place() { ask "select file_name || ' ' || file_offset from pg_walfile_name_offset($1)"; }
+        start; ask 'create table t (n int); checkpoint'
+        checkpoint=$(place '(pg_control_checkpoint()).checkpoint_lsn')
+        for _ in 1 2 3; do
+            gap=$(place 'pg_current_wal_lsn() - 20000')
+            ask 'insert into t select generate_series(1, 1000)'
+        done
+        crash; cp -a data intact
+        for spot in 'global/pg_control 48' "pg_wal/$checkpoint" "pg_wal/$gap"; do
+            rm -r data; cp -a intact data; damage data/$spot; touch stamp
+            expect 65 status
+            expect '' find data -newer stamp
+        done
+        expect '65 65 65 65 0' eval 'for _ in 1 2 3 4 5; do status; done'
+        expect 1 grep -c '^warning: .* behind a gap' output
+        crash; rm -r data; cp -a intact data; start
+        expect 3000 ask 'select count(*) from t'"#,
+    );
+}
+
+#[test]
 fn postgresql_takes_edits_and_keeps_each_nodes_own_values() {
     run(
         "postgresql",
@@ -523,8 +549,9 @@ fn the_users_of_a_new_acl_file_follow_and_outlast_a_wrong_edit() {
             add {file} 'user default on >secret ~* +@all' 'user shop on >secret ~* +get'
             chown nobody {file}; add "$CONF" "aclfile {named}"; restart; check; fail_over b
             expect value redis-cli --user shop get key
-            check; add {file} 'user shop on wrong'; check; fail_over a; restart
-            expect value redis-cli --user shop get key"#
+            check; add {file} 'user new on >secret ~* +get'; check
+            add {file} 'user other on +gett'; check; fail_over a; restart
+            expect value redis-cli --user new get key"#
         );
         run("redis", &steps);
     }
