@@ -18,4 +18,4 @@ pub use link::{CopyStop, CopyTally, StepLink};
 pub use scan::{copy_size, tree_size};
 pub use source::ResyncSource;
 pub(super) use target::set_attributes;
-pub use target::{ResyncTarget, delete_archives};
+pub use target::{OVERWRITTEN, ResyncTarget, delete_archives};

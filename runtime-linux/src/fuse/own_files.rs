@@ -5,12 +5,13 @@
 //! | `.havre` | no | by root | no |
 //! | `.havre/label` | yes | by root | no |
 //! | `.havre/diverged`, the quarantine | yes | by root | by root |
+//! | `.havre/overwritten`, the archives | yes | by root | by root |
 //! | anything else in `.havre` | no | no | no |
 //!
 //! The kernel admits only root, because the folder is private.
 
 use havre_replication::files::{
-    exclusions::HOUSEKEEPING, housekeeping::LABEL, quarantine::DIVERGED,
+    exclusions::HOUSEKEEPING, housekeeping::LABEL, quarantine::DIVERGED, resync::OVERWRITTEN,
 };
 
 use super::{
@@ -22,7 +23,7 @@ use super::{
 impl InodeTree {
     /// Returns whether a lookup of this entry is refused.
     pub(super) fn is_concealed(&self, parent: u64, name: &[u8]) -> bool {
-        self.is_housekeeping(parent) && ![LABEL, DIVERGED, b".", b".."].contains(&name)
+        self.is_housekeeping(parent) && ![LABEL, DIVERGED, OVERWRITTEN, b".", b".."].contains(&name)
     }
 
     pub(super) fn is_unlisted(&self, parent: u64, name: &[u8]) -> bool {
@@ -33,7 +34,7 @@ impl InodeTree {
     pub(super) fn is_forbidden(&self, action: &FileAction) -> bool {
         use FileAction as A;
         let is_own = |entry: &DirectoryEntry| self.is_own_entry(entry.parent, &entry.name);
-        // Root may remove the quarantine, but nothing may take its place.
+        // Root may remove the quarantine and the archives, but nothing may take their place.
         let is_taken = |entry: &DirectoryEntry| is_own(entry) || self.is_housekeeping(entry.parent);
         let is_own_node = |node| {
             self.entry_of(node).is_some_and(|(parent, name)| self.is_own_entry(parent, name))
@@ -64,6 +65,7 @@ impl InodeTree {
     }
 
     fn is_own_entry(&self, parent: u64, name: &[u8]) -> bool {
-        (parent, name) == (ROOT, HOUSEKEEPING) || self.is_housekeeping(parent) && name != DIVERGED
+        (parent, name) == (ROOT, HOUSEKEEPING)
+            || self.is_housekeeping(parent) && ![DIVERGED, OVERWRITTEN].contains(&name)
     }
 }

@@ -34,7 +34,7 @@ mod patched;
 mod pruning;
 mod writing;
 
-pub use self::overwritten::delete_archives;
+pub use self::overwritten::{OVERWRITTEN, delete_archives};
 pub(in crate::files) use self::writing::set_attributes;
 use self::{
     linked::LinkGroups,

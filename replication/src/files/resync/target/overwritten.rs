@@ -12,18 +12,19 @@ use crate::{
     overwritten::{ArchiveFolder, EARLIER, LATEST},
 };
 
-const FOLDER: &[u8] = b"overwritten";
+/// The folder in the housekeeping folder that holds the archives.
+pub const OVERWRITTEN: &[u8] = b"overwritten";
 
 struct DirectoryArchives<'a>(&'a dyn FileHandle);
 
 impl DirectoryArchives<'_> {
     fn open(&self) -> io::Result<Handle> {
-        housekeeping::open_private(&*housekeeping::open(self.0)?, FOLDER)
+        housekeeping::open_private(&*housekeeping::open(self.0)?, OVERWRITTEN)
     }
 
     fn create(&self) -> io::Result<Handle> {
         let parent = housekeeping::ensure(self.0)?;
-        let folder = housekeeping::ensure_private(&*parent, FOLDER)?;
+        let folder = housekeeping::ensure_private(&*parent, OVERWRITTEN)?;
         parent.sync()?;
         let latest = folder.create(LATEST.as_bytes(), 0o600)?;
         folder.sync().map(|()| latest)

@@ -29,7 +29,8 @@ fn stopped() -> Pair {
     pair.source.boot();
     pair.serve();
     pair.source.ask_ok(VolumeRequest::Close { clean: true });
-    let script = "chown 1234 .; mkdir -p .havre/diverged/g; echo 1 >.havre/diverged/g/kept";
+    let script = "chown 1234 .; mkdir -p .havre/diverged/g; echo 1 >.havre/diverged/g/kept
+        mkdir -m 700 .havre/overwritten; echo 1 >.havre/overwritten/latest.tar";
     assert!(succeeds(0, &pair.source.dir, script));
     pair
 }
@@ -56,7 +57,7 @@ fn the_mount_hides_the_folder_and_lets_root_change_only_the_quarantine() {
         }
     }
     let manual = "cat .havre/label; mv .havre/diverged/g/kept .; \
-        rm -r .havre/diverged";
+        rm -r .havre/diverged; cat .havre/overwritten/latest.tar";
     assert!(succeeds(0, dir, manual));
 }
 
