@@ -64,7 +64,7 @@ impl PathDeficit {
                 "this node's replies have not reached its clients; check its routes and its gateway"
             }
             Self::Echo => {
-                "this node's pings do not reach a client, unlike those of another node; check this \
+                "only this node's pings are lost or bounced on their way to a client; check this \
                  node's routes, its gateway and the firewalls on the way"
             }
         }
@@ -211,6 +211,8 @@ impl PathComparison {
             client_of(ClientRoutes::Some).or(unbounced).or(client_of(ClientRoutes::Bounces));
         let better = match own.paths.routes {
             ClientRoutes::All => echoing,
+            // This node does not get better because the other gets worse.
+            ClientRoutes::Bounces if self.has_lasted(self.lacks_echo_since) => self.named,
             ClientRoutes::Bounces => unbounced,
             _ => None,
         };
@@ -325,6 +327,7 @@ mod tests {
         };
         assert_eq!(problem_after(ClientRoutes::Bounces, Bounced, false), None);
         assert_eq!(problem_after(ClientRoutes::All, Bounced, false), Some(PathDeficit::Echo));
+        assert_eq!(problem_after(ClientRoutes::Bounces, Bounced, false), Some(PathDeficit::Echo));
         assert_eq!(problem_after(ClientRoutes::All, Silent, false), None);
         assert_eq!(problem_after(ClientRoutes::Echoes, Silent, false), Some(PathDeficit::Echo));
         assert_eq!(problem_after(ClientRoutes::Echoes, Echo, false), None);

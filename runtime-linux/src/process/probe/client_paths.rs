@@ -188,6 +188,14 @@ fn latest_clients(
     Ok(clients)
 }
 
+/// Returns some clients outside this network. Only such a client reveals a node's wrong gateway, so
+/// it is named in preference to a neighbour.
+fn routed(end: OwnEnd<'_>, known: &[Ipv4Addr], seen: &Handshakes) -> Vec<Ipv4Addr> {
+    let served = seen.iter().filter(|it| is_within(it.1.completed, CLIENT_LIFE)).map(|it| it.0.1);
+    let all = known.iter().copied().chain(served);
+    all.filter(|it| !(end.is_other)(&(*it).into())).take(CLIENTS_MAX).collect()
+}
+
 /// Returns the gateway on this network that leads to `client`.
 fn gateway_to(
     netlink: &mut Netlink,
@@ -260,6 +268,10 @@ impl ProbedPaths {
                 let hosts = Vec::from_iter(hosts.into_iter().filter(|it| !known.contains(it)));
                 client = self.first_reached(netlink, end, &hosts)?;
             }
+        }
+        let is_disputed = known.len() > 1 && known.first() != paths.named_client.as_ref();
+        if !is_disputed && client.is_some_and(|it| (end.is_other)(&it.into())) {
+            client = self.first_reached(netlink, end, &routed(end, known, &seen))?.or(client);
         }
 
         let handshakes = count_handshakes(asked, &seen, &ports);
@@ -493,6 +505,7 @@ mod tests {
             });
             let found = found.expect("the handshake counts");
             assert_eq!((found.client, found.port, found.knock), (client, Some(81), knock(1)));
+            assert_eq!(probe(Some(Ipv4Addr::new(10, 1, 0, 9)), &[81]).client, client);
             let found = probe(client, &[80, 82, 84]);
             assert_eq!((found.port, found.knock), (Some(80), knock(2)));
             assert!(first.gateway.is_none() && found.gateway.is_some(), "{found:?}");
@@ -519,16 +532,6 @@ mod tests {
                 assert!(found.settings != first.settings && found.stranded_client.is_none());
             }
 
-            for (verdict, ping) in [
-                ("reject with icmp type net-unreachable", PingResult::Bounced),
-                ("drop", PingResult::Silent),
-            ] {
-                in_other(&other, || {
-                    shell(&format!("nft 'insert rule t c icmp type echo-request {verdict}'"));
-                });
-                assert_eq!(probe(client, &[83]).ping, ping);
-            }
-
             for (route, is_lacked) in [
                 ("default via 10.1.0.77", true),
                 ("blackhole default", true),
@@ -538,6 +541,27 @@ mod tests {
                 let found = probe(client, &[83]);
                 assert_eq!((found.client, found.lacks_named_client), (None, is_lacked), "{route}");
                 assert_eq!(found.stranded_client.is_some(), is_lacked, "{route}");
+            }
+        });
+    }
+
+    #[test]
+    fn a_ping_that_a_router_bounces_differs_from_one_that_is_ignored() {
+        need::root();
+        need::programs(&["ip", "nsenter", "nft"]);
+        namespace::on_own_thread(|| {
+            namespace::unshare(UnshareFlags::NEWNET).expect("root may create a network");
+            let (other, _listener) = make_other();
+            for (verdict, ping) in [
+                ("drop", PingResult::Silent),
+                ("reject with icmp type net-unreachable", PingResult::Bounced),
+            ] {
+                let rules = format!(
+                    "nft 'add table t; add chain t c {{ type filter hook input priority 0; }};
+                        insert rule t c icmp type echo-request {verdict}'"
+                );
+                in_other(&other, || shell(&rules));
+                assert_eq!(probe(Some(Ipv4Addr::new(10, 2, 0, 5)), &[80]).ping, ping);
             }
         });
     }
