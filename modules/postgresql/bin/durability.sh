@@ -14,6 +14,8 @@ LOGIN=${SAFEUSERVAR:-/run}/checker-login
 LAST_CHECK=${SAFEUSERVAR:-/run}/durability-checked
 # This replicated file names superusers and open databases, because a lockout hides them.
 KNOWN_NAMES=$PGDATA/.havre-logins
+# This replicated file has a position up to which the WAL is on disk (see integrity.sh).
+FLUSHED=$PGDATA/.havre-flushed
 SEARCH_LIMIT_S=20
 
 MAKE_ROLE="SELECT 'CREATE ROLE \"$OWN_ROLE\"'
@@ -48,6 +50,7 @@ reset_settings() {
         AND pid <> pg_backend_pid() AND backend_start > to_timestamp(${since:-0} - 60)"
     said=$(as_superuser 2>&1 <<END
 $LIST_NAMES
+SELECT 'flushed ' || pg_current_wal_flush_lsn() WHERE NOT pg_is_in_recovery();
 SELECT count(*) > 0 AS is_unsafe, array_agg(setrole) AS roles, array_agg(setdatabase) AS databases
 FROM pg_db_role_setting, unnest(setconfig) s WHERE s ~* '^synchronous_commit=(of|f|n|0)' \\gset
 \\if :is_unsafe
@@ -63,6 +66,7 @@ END
     ) || return
     say "$said" | grep '^warning: '
     say "$said" | note_names
+    say "$said" | note_flushed
     say "$now" >"$LAST_CHECK"
     return 0
 }
@@ -83,6 +87,20 @@ known_or() {
 note_names() {
     names=$(only_names) && [ "$names" != "$(known_names)" ] || return 0
     say "$names" | quietly_as_owner sh -c "umask 077; $DURABLE_WRITE" "$KNOWN_NAMES"
+}
+
+only_position() {
+    sed -n 's,^flushed \([0-9A-F]\{1\,8\}/[0-9A-F]\{1\,8\}\)$,\1,p'
+}
+
+flushed_position() {
+    (quietly_as_owner timeout 2 head -n 1 -- "$FLUSHED" 2>/dev/null) | only_position
+}
+
+note_flushed() {
+    set -- "$(only_position)"
+    [ -z "$1" ] || [ "$1" = "$(flushed_position)" ] ||
+        say "flushed $1" | quietly_as_owner sh -c "umask 077; $DURABLE_WRITE" "$FLUSHED"
 }
 
 # Looks for a database that admits the role $1, and runs the statements $2 there.

@@ -114,14 +114,19 @@ fn postgresql_refuses_damage_before_it_writes_and_a_mere_gap_only_for_a_while() 
             gap=$(place 'pg_current_wal_lsn() - 20000')
             ask 'insert into t select generate_series(1, 1000)'
         done
-        crash; cp -a data intact
-        for spot in 'global/pg_control 48' "pg_wal/$checkpoint" "pg_wal/$gap"; do
-            rm -r data; cp -a intact data; damage data/$spot; touch stamp
-            expect 65 status
+        end=$(place 'pg_current_wal_lsn() - 16'); page="${end% *} $((${end#* } / 8192 * 8192))"
+        check; crash; mv data/.havre-flushed .; cp -a data intact
+        refuses() {
+            rm -r data; cp -a intact data; damage data/$1; touch stamp
+            expect "$1 65" eval "echo $1; status"
             expect '' find data -newer stamp
+        }
+        for spot in 'global/pg_control 48' "pg_wal/$checkpoint" "pg_wal/$gap" "pg_wal/$page"; do
+            refuses "$spot"
         done
-        expect '65 65 65 65 0' eval 'for _ in 1 2 3 4 5; do status; done'
-        expect 1 grep -c '^warning: .* behind a gap' output
+        mv .havre-flushed intact; refuses "pg_wal/$end"; refuses "pg_wal/$end"
+        sed -i 's/^[0-9]*/1/' var/data-were-refused; start
+        expect 1 grep -c '^warning: .* has a gap' output
         crash; rm -r data; cp -a intact data; start
         expect 3000 ask 'select count(*) from t'"#,
     );
