@@ -3,9 +3,11 @@
 # of a start would outdate the other node's copy, which may be intact. Source this file after
 # durability.sh and services.sh.
 
-# A gap in the WAL may also be an unfinished write, so it prevents a start only for this long. The
-# other node can return and take over meanwhile.
+# A gap in the WAL that may be an unfinished write prevents a start only for this long. The other
+# node can return and take over meanwhile.
 GAP_WAIT_S=120
+# This file has the record after which an administrator has given the WAL up.
+GIVEN_UP=${SAFEUSERVAR:-/run}/wal-given-up
 # How many pages after the end of the readable WAL a commit is looked for.
 GAP_PAGES='1 2 3 4 8 16 32 64 128'
 
@@ -28,31 +30,51 @@ as_number() {
     say $((0x${1%/*} << 32 | 0x${1#*/}))
 }
 
-# Succeeds if the WAL seems to go on after the last record that crash recovery can reach, and sets
-# last to that record. The server would silently drop the later commits.
-has_gap() {
+# Succeeds if the page of the invalid record that $reason names is filled to its end. A record that
+# was still being written is almost always followed by zeros.
+is_end_filled() {
+    segment=$(control_value 'Bytes per WAL segment')
+    at=$(say "$reason" | sed -n 's,.* at \([0-9A-F]*/[0-9A-F]*\).*,\1,p' | head -n 1)
+    at=$(as_number "$at")
+    name=$(printf '%08X%08X%08X' "$(control_value "Latest checkpoint's TimeLineID")" \
+        $((at >> 32)) $(((at & 0xFFFFFFFF) / segment)))
+    at=$((at % segment / page * page + page - 64))
+    (quietly_as_owner timeout 5 od -An -v -tx1 -N 64 -j $at -- "$PGDATA/pg_wal/$name") |
+        grep -q '[1-9a-f]'
+}
+
+# Finds out whether the WAL went on after the last record that crash recovery can reach. The server
+# would silently drop the later commits. Sets last to that record, and gap to certain, likely or no.
+look_for_gap() {
+    gap=no page=$(control_value 'WAL block size')
     # No record has the transaction 1, so only the reason for the end is printed.
     reason=$(read_wal -x 1 -s "$(control_value "Latest checkpoint's REDO location")")
     last=$(say "$reason" | sed -n 's,.*error in WAL record at \([0-9A-F]*/[0-9A-F]*\):.*,\1,p')
-    [ -n "$last" ] || return 1
+    [ -n "$last" ] || return 0
+    gap=certain
     # An unused page has zeros or an old page's header.
     ! say "$reason" | grep 'invalid magic number' | grep -qv 'number 0000' || return 0
     flushed=$([ "${ACCEPT_LOSS:-no}" = yes ] || flushed_position)
     [ "$(as_number "${flushed:-0/0}")" -le "$(as_number "$last")" ] ||
         ! read_wal -x 1 -s "$last" -e "$flushed" | grep -q 'error in WAL record' || return 0
-    page=$(control_value 'WAL block size')
+    gap=likely
+    case $reason in *'data checksum'* | *'manager ID'* | *prev-link* | *'too long'*)
+        ! is_end_filled || return 0
+        ;;
+    esac
     for pages in $GAP_PAGES; do
         at=$((($(as_number "$last") / page + pages) * page))
         read_wal -r Transaction -n 1 -s "$(printf '%X/%X' $((at >> 32)) $((at & 0xFFFFFFFF)))" |
             grep -q '^rmgr:' && return
     done
-    return 1
+    gap=no
 }
 
 refuse_data() {
     say "$(date +%s) $1" >>"$REFUSED" && in_time sync -- "$REFUSED" "${REFUSED%/*}"
     say "error: $1, so the other node gets the chance to start with its copy. If that is damaged" \
-        "too, stop the module, and restore the files from its quarantine or from a backup" >&2
+        "too, stop the module, and restore the files from its quarantine or from a" \
+        "backup${2:+, or give the later commits up: $2}" >&2
     exit 65
 }
 
@@ -70,10 +92,14 @@ insist_on_intact_data() {
     # Only a wrong record counts. The start itself reports or repairs an unreachable folder.
     ! read_wal -n 1 -s "$checkpoint" | grep -qE 'not find a valid record|error in WAL record' ||
         refuse_data "the last checkpoint in $PGDATA/pg_wal is damaged"
-    [ "$(control_value 'Database cluster state')" != 'shut down' ] && has_gap || return 0
+    [ "$(control_value 'Database cluster state')" != 'shut down' ] || return 0
+    look_for_gap
+    [ $gap != no ] || return 0
     set -- "$PGDATA/pg_wal has a gap after $last"
     since=$(grep -sF -- " $1" "$REFUSED" | sed -n '1s/ .*//p') now=$(date +%s)
     waited=$((now - ${since:-now}))
-    [ $waited -lt 0 ] || [ $waited -ge $GAP_WAIT_S ] || refuse_data "$1"
-    say "warning: $1, and no other node has taken over, so the server starts without later commits"
+    [ $gap = likely ] && { [ $waited -lt 0 ] || [ $waited -ge $GAP_WAIT_S ]; } ||
+        [ "$(cat -- "$GIVEN_UP" 2>/dev/null)" = "$last" ] ||
+        refuse_data "$1" "echo $last >$GIVEN_UP"
+    say "warning: $1, and the server starts without what follows"
 }

@@ -102,7 +102,7 @@ fn run(module: &str, steps: &str) {
 }
 
 #[test]
-fn postgresql_refuses_damage_before_it_writes_and_a_mere_gap_only_for_a_while() {
+fn postgresql_refuses_damage_before_it_writes_and_a_doubtful_gap_only_for_a_while() {
     run(
         "postgresql",
         r#"status() { "$BIN/start_prim" >output 2>&1; echo $?; }
@@ -124,8 +124,12 @@ fn postgresql_refuses_damage_before_it_writes_and_a_mere_gap_only_for_a_while() 
         for spot in 'global/pg_control 48' "pg_wal/$checkpoint" "pg_wal/$gap" "pg_wal/$page"; do
             refuses "$spot"
         done
-        mv .havre-flushed intact; refuses "pg_wal/$end"; refuses "pg_wal/$end"
-        sed -i 's/^[0-9]*/1/' var/data-were-refused; start
+        wait_long() { sed -i 's/^[0-9]*/1/' var/data-were-refused; }
+        rm -r data; cp -a intact data; damage "data/pg_wal/${end% *}" "${end#* }"
+        damage "data/pg_wal/${end% *}" $((${page#* } + 8176))
+        expect '65 65 0' eval 'status; status; wait_long; status'
+        crash; mv .havre-flushed intact; refuses "pg_wal/$end"; wait_long; expect 65 status
+        eval "$(sed -n 's/.*commits up: //p' output)"; start
         expect 1 grep -c '^warning: .* has a gap' output
         crash; rm -r data; cp -a intact data; start
         expect 3000 ask 'select count(*) from t'"#,
