@@ -99,7 +99,9 @@ fn edits_on_a_stopped_primary_are_quarantined_if_the_other_node_starts_first() {
         fs::write(pair.source.path("conf/lib/f"), b"newer").expect("write");
         start_again(&mut pair);
         let mut search = std::process::Command::new("grep");
-        search.args(["-rqx", "-e", "conf", "-e", "conf, edited"]).arg(pair.target.path(".havre"));
+        search
+            .args(["-rqsx", "-e", "conf", "-e", "conf, edited"])
+            .arg(pair.target.path(".havre/diverged"));
         assert_eq!(search.status().expect("it runs").success(), is_edited);
         pair.assert_equal_at_the_end();
     }
@@ -117,7 +119,7 @@ fn edits_after_a_crash_are_quarantined_even_if_the_duty_cannot_be_saved() {
         table(&pair.target).set_known(Some(known)).expect("the log is writable");
         fs::create_dir(pair.target.settings.state_dir.join("quarantine-duty.new")).expect("mkdir");
         start_again(&mut pair);
-        let search = "grep -rqx edited .havre";
+        let search = "grep -rqsx edited .havre/diverged";
         assert_eq!(own_files::succeeds(0, &pair.target.dir, search), is_edit);
         assert_eq!(table(&pair.target).known().is_some(), is_edit, "a crash repeats the scan");
         pair.assert_equal_at_the_end();
@@ -140,7 +142,7 @@ fn edits_right_after_a_crash_are_quarantined_and_the_last_writes_before_it_are_n
         }
         pair.swap_roles();
         start_again(&mut pair);
-        let search = "grep -rqx -e edited -e unacknowledged .havre";
+        let search = "grep -rqsx -e edited -e unacknowledged .havre/diverged";
         assert_eq!(own_files::succeeds(0, &pair.target.dir, search), is_edited);
     }
 }

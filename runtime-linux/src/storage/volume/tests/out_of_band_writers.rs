@@ -197,8 +197,10 @@ fn a_write_that_a_switchover_leaves_behind_is_quarantined() {
     pair.admit(false);
     pair.follow();
     pair.in_sync();
-    let search =
-        Command::new("grep").args(["-rq", "stray"]).arg(pair.target.path(".havre")).status();
+    let search = Command::new("grep")
+        .args(["-rq", "stray"])
+        .arg(pair.target.path(".havre/diverged"))
+        .status();
     assert!(search.expect("it runs").success());
 }
 
