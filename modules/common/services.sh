@@ -26,6 +26,21 @@ STARTED=${SAFEUSERVAR:-/run}/application-was-started
 CLOSED_PORTS=${SAFEUSERVAR:-/run}/closed-ports
 # This file exists from this node's last refusal of damaged files until a start or a repair.
 REFUSED=${SAFEUSERVAR:-/run}/data-were-refused
+# This file has the position after which a damaged log has been given up.
+GIVEN_UP=${SAFEUSERVAR:-/run}/log-given-up
+
+# Ends a start because of the damage $1. If that is a gap in a log, $2 is the position before it.
+refuse_data() {
+    if [ -n "${2:-}" ] && [ "$(cat -- "$GIVEN_UP" 2>/dev/null)" = "$2" ]; then
+        say "warning: $1, and the server starts without what follows"
+        return
+    fi
+    say "$(date +%s) $1" >>"$REFUSED" && in_time sync -- "$REFUSED" "${REFUSED%/*}"
+    say "error: $1, so the other node gets the chance to start with its copy. If that is damaged" \
+        "too, stop the module, and restore the files from its quarantine or from a" \
+        "backup${2:+, or give the later commits up: echo $2 >$GIVEN_UP}" >&2
+    exit 65
+}
 
 has_refused_data() {
     [ -e "$REFUSED" ]

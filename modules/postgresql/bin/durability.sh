@@ -103,6 +103,12 @@ note_flushed() {
         say "flushed $1" | quietly_as_owner sh -c "umask 077; $DURABLE_WRITE" "$FLUSHED"
 }
 
+# After a restore or a gap, the WAL goes on from an earlier position.
+forget_flushed() {
+    (quietly_as_owner rm -f -- "$FLUSHED")
+    return 0
+}
+
 # Looks for a database that admits the role $1, and runs the statements $2 there.
 try_role() {
     login_role=$1

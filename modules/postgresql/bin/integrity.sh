@@ -6,8 +6,6 @@
 # A gap in the WAL that may be an unfinished write prevents a start only for this long. The other
 # node can return and take over meanwhile.
 GAP_WAIT_S=120
-# This file has the record after which an administrator has given the WAL up.
-GIVEN_UP=${SAFEUSERVAR:-/run}/wal-given-up
 # How many pages after the end of the readable WAL a commit is looked for.
 GAP_PAGES='1 2 3 4 8 16 32 64 128'
 
@@ -44,12 +42,15 @@ is_end_filled() {
 }
 
 # Finds out whether the WAL went on after the last record that crash recovery can reach. The server
-# would silently drop the later commits. Sets last to that record, and gap to certain, likely or no.
+# would silently drop the later commits. Sets last to that record, and gap to certain, likely, no or
+# unknown.
 look_for_gap() {
-    gap=no page=$(control_value 'WAL block size')
+    gap=unknown page=$(control_value 'WAL block size')
     # No record has the transaction 1, so only the reason for the end is printed.
     reason=$(read_wal -x 1 -s "$(control_value "Latest checkpoint's REDO location")")
     last=$(say "$reason" | sed -n 's,.*error in WAL record at \([0-9A-F]*/[0-9A-F]*\):.*,\1,p')
+    # The WAL may also end with its last file.
+    case $reason in *'could not find file'*) gap=no ;; esac
     [ -n "$last" ] || return 0
     gap=certain
     # An unused page has zeros or an old page's header.
@@ -70,36 +71,34 @@ look_for_gap() {
     gap=no
 }
 
-refuse_data() {
-    say "$(date +%s) $1" >>"$REFUSED" && in_time sync -- "$REFUSED" "${REFUSED%/*}"
-    say "error: $1, so the other node gets the chance to start with its copy. If that is damaged" \
-        "too, stop the module, and restore the files from its quarantine or from a" \
-        "backup${2:+, or give the later commits up: $2}" >&2
-    exit 65
-}
-
 insist_on_intact_data() {
     # The tools cannot read another version's files, and a restore has its own rules.
-    [ "$(cat -- "$PGDATA/PG_VERSION")" = "$("$PGBIN/pg_ctl" --version | version_in 1)" ] &&
-        ! [ -e "$PGDATA/backup_label" ] && ! [ -e "$PGDATA/recovery.signal" ] || return 0
+    [ "$(cat -- "$PGDATA/PG_VERSION")" = "$("$PGBIN/pg_ctl" --version | version_in 1)" ] || return 0
+    if [ -e "$PGDATA/backup_label" ] || [ -e "$PGDATA/recovery.signal" ]; then
+        forget_flushed
+        return
+    fi
     CONTROL=$(run_tool pg_controldata -D "$PGDATA")
     case $CONTROL in *'CRC checksum does not match'* | *'pg_control": read '*)
         refuse_data "$PGDATA/global/pg_control is damaged"
         ;;
     esac
     checkpoint=$(control_value 'Latest checkpoint location')
-    [ -n "$checkpoint" ] && [ -x "$PGBIN/pg_waldump" ] || return 0
+    [ -n "$checkpoint" ] || return 0
     # Only a wrong record counts. The start itself reports or repairs an unreachable folder.
     ! read_wal -n 1 -s "$checkpoint" | grep -qE 'not find a valid record|error in WAL record' ||
         refuse_data "the last checkpoint in $PGDATA/pg_wal is damaged"
-    [ "$(control_value 'Database cluster state')" != 'shut down' ] || return 0
+    [ "$(control_value 'Database cluster state')" != 'shut down' ] || { forget_flushed && return; }
     look_for_gap
-    [ $gap != no ] || return 0
+    [ $gap != unknown ] ||
+        say "warning: $PGDATA/pg_wal cannot be checked for damage: ${reason:-pg_waldump is too slow}"
+    case $gap in no | unknown) return 0 ;; esac
     set -- "$PGDATA/pg_wal has a gap after $last"
     since=$(grep -sF -- " $1" "$REFUSED" | sed -n '1s/ .*//p') now=$(date +%s)
     waited=$((now - ${since:-now}))
-    [ $gap = likely ] && { [ $waited -lt 0 ] || [ $waited -ge $GAP_WAIT_S ]; } ||
-        [ "$(cat -- "$GIVEN_UP" 2>/dev/null)" = "$last" ] ||
-        refuse_data "$1" "echo $last >$GIVEN_UP"
-    say "warning: $1, and the server starts without what follows"
+    if [ $gap = likely ] && { [ $waited -lt 0 ] || [ $waited -ge $GAP_WAIT_S ]; }; then
+        say "$last" >"$GIVEN_UP"
+    fi
+    refuse_data "$1" "$last"
+    forget_flushed
 }

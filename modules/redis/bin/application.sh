@@ -347,7 +347,6 @@ while_running() {
 }
 
 after_start() {
-    rm -f -- "$REFUSED"
     ! look_at_server || carry publish_client_files started
 }
 
