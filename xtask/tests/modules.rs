@@ -3,6 +3,8 @@
 
 #[path = "modules/clients.rs"]
 mod clients;
+#[path = "modules/damage.rs"]
+mod damage;
 #[path = "modules/durability.rs"]
 mod durability;
 #[path = "modules/edits.rs"]

@@ -127,8 +127,8 @@ const ON_LINUX: &[KnownApplication] = &[
         about: words::about_database,
         mode: ServiceMode::Mirror,
         template: template!(
-            database "mariadb", "carry.sh", "edits.sh", "folders.sh", "logins.sh", "tables.sh",
-            "tls.sh"
+            database "mariadb", "carry.sh", "edits.sh", "folders.sh", "integrity.sh", "logins.sh",
+            "tables.sh", "tls.sh"
         ),
         questions: &[ADDRESS, SERVICES, (DIRECTORY, AnswerKind::Folder, "/var/lib/mysql")],
         adapt: |text, _| text,

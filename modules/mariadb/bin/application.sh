@@ -13,6 +13,8 @@
 # shellcheck source=/dev/null
 . "${0%/*}/logins.sh"
 # shellcheck source=/dev/null
+. "${0%/*}/integrity.sh"
+# shellcheck source=/dev/null
 . "${0%/*}/carry.sh"
 # shellcheck source=/dev/null
 . "${0%/*}/tls.sh"

@@ -14,13 +14,13 @@ INIT_FILE=.havre-init.sql
 REFUSALS=${SAFEUSERVAR:-/run}/checker-refusals
 # A wrong password, a missing right, an expired password, and a locked or blocked account.
 # Source: the error message references of MariaDB and MySQL.
-REFUSED='^ERROR (1045|1130|1184|1226|1227|1524|1698|1820|1862|3118|3955|4150|4151) '
+LOGIN_ERRORS='^ERROR (1045|1130|1184|1226|1227|1524|1698|1820|1862|3118|3955|4150|4151) '
 
 # Call it after a failed statement. If the server has refused it for want of an account, and not
 # because it is overloaded or gone, asks the next start on either node for one, and returns 2.
 ask_for_account() {
-    grep -qsE "$REFUSED" "$REFUSALS" && ! grep -qE '^(timeout|ERROR (1040|20..) )' "$REFUSALS" ||
-        return 1
+    grep -qsE "$LOGIN_ERRORS" "$REFUSALS" &&
+        ! grep -qE '^(timeout|ERROR (1040|20..) )' "$REFUSALS" || return 1
     set -- "$(accepted datadir)"
     [ -e "$1/$LOCKED_OUT" ] ||
         as_owner_of "$1/." sh -c "$DURABLE_WRITE" "$1/$LOCKED_OUT" </dev/null || return 3
@@ -119,6 +119,7 @@ reset_variables() {
         ask "set global $name = 1" || ask_for_account || return
         say "warning: the server ran with a $name that loses writes: switching it back"
     done
+    note_flushed
 }
 
 # Runs the statement $1 with the first account that may. The server logs each refused login, so the

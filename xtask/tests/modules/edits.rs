@@ -87,7 +87,7 @@ const REMOTE_CLIENT: &str = r#"unshare -n sleep 600 & export FAR=$!
 
 /// Runs the steps on the node `a`, in namespaces that take every server with them.
 #[track_caller]
-fn run(module: &str, steps: &str) {
+pub(crate) fn run(module: &str, steps: &str) {
     let (server, set_up) = match module {
         "postgresql" => ("psql", POSTGRESQL),
         "redis" => ("redis-server", REDIS),
@@ -99,41 +99,6 @@ fn run(module: &str, steps: &str) {
     node.write("steps", &format!("{PRELUDE}\n{set_up}\n{steps}\necho error: none"));
     let script = r#"unshare -npf --mount-proc sh "$SAFEUSERVAR/steps" "${0%/*}" 2>&1"#;
     assert_eq!(node.refusals(module, script, &[]), "error: none\n");
-}
-
-#[test]
-fn postgresql_refuses_damage_before_it_writes_and_a_doubtful_gap_only_for_a_while() {
-    run(
-        "postgresql",
-        r#"status() { "$BIN/start_prim" >output 2>&1; echo $?; }
-        damage() { yes | dd of="$1" bs=16 seek=$(($2 / 16)) count=1 conv=notrunc status=none; }
-        place() { ask "select file_name || ' ' || file_offset from pg_walfile_name_offset($1)"; }
-        start; ask 'create table t (n int); checkpoint'
-        checkpoint=$(place '(pg_control_checkpoint()).checkpoint_lsn')
-        for _ in 1 2 3; do
-            gap=$(place 'pg_current_wal_lsn() - 20000')
-            ask 'insert into t select generate_series(1, 1000)'
-        done
-        end=$(place 'pg_current_wal_lsn() - 16'); page="${end% *} $((${end#* } / 8192 * 8192))"
-        check; crash; mv data/.havre-flushed .; cp -a data intact
-        refuses() {
-            rm -r data; cp -a intact data; damage data/$1; touch stamp
-            expect "$1 65" eval "echo $1; status"
-            expect '' find data -newer stamp
-        }
-        for spot in 'global/pg_control 48' "pg_wal/$checkpoint" "pg_wal/$gap" "pg_wal/$page"; do
-            refuses "$spot"
-        done
-        wait_long() { sed -i 's/^[0-9]*/1/' var/data-were-refused; }
-        rm -r data; cp -a intact data; damage "data/pg_wal/${end% *}" "${end#* }"
-        damage "data/pg_wal/${end% *}" $((${page#* } + 8176))
-        expect '65 65 0' eval 'status; status; wait_long; status'
-        crash; mv .havre-flushed intact; refuses "pg_wal/$end"; wait_long; expect 65 status
-        eval "$(sed -n 's/.*commits up: //p' output)"; start
-        expect 1 grep -c '^warning: .* has a gap' output
-        crash; rm -r data; cp -a intact data; start
-        expect 3000 ask 'select count(*) from t'"#,
-    );
 }
 
 #[test]
