@@ -161,6 +161,7 @@ fn redis_takes_edits_but_neither_a_reset_nor_an_address() {
 }
 
 #[test]
+#[ignore = "soak: a variant of an edit that follows"]
 fn redis_follows_values_that_were_edited_on_both_nodes_or_on_the_secondary() {
     run(
         "redis",
@@ -175,6 +176,7 @@ fn redis_follows_values_that_were_edited_on_both_nodes_or_on_the_secondary() {
 }
 
 #[test]
+#[ignore = "soak: a variant of a fallback"]
 fn redis_tries_the_settings_that_served_its_data_last() {
     run(
         "redis",
@@ -189,6 +191,7 @@ fn redis_tries_the_settings_that_served_its_data_last() {
 }
 
 #[test]
+#[ignore = "soak: a variant of an edit that follows"]
 fn redis_keeps_a_nodes_own_included_file_after_a_rewrite() {
     run(
         "redis",
@@ -234,6 +237,7 @@ fn mariadb_takes_new_option_files_but_no_secret() {
 }
 
 #[test]
+#[ignore = "soak: a variant of an edit that follows"]
 fn postgresql_gets_the_folders_that_its_settings_name() {
     run(
         "postgresql",
@@ -247,6 +251,7 @@ fn postgresql_gets_the_folders_that_its_settings_name() {
 }
 
 #[test]
+#[ignore = "soak: a variant of a fallback"]
 fn postgresql_loses_only_the_replicated_setting_that_cannot_work_here() {
     run(
         "postgresql",
@@ -264,6 +269,7 @@ fn postgresql_loses_only_the_replicated_setting_that_cannot_work_here() {
 }
 
 #[test]
+#[ignore = "soak: a variant of a fallback"]
 fn mariadb_gets_its_folders_and_its_init_file_and_loses_only_what_cannot_work_here() {
     run(
         "mariadb",
@@ -282,6 +288,7 @@ fn mariadb_gets_its_folders_and_its_init_file_and_loses_only_what_cannot_work_he
 }
 
 #[test]
+#[ignore = "soak: a variant of an edit that follows"]
 fn an_emptied_or_reset_file_comes_back_and_is_no_edit() {
     run(
         "redis",
@@ -303,6 +310,7 @@ fn an_emptied_or_reset_file_comes_back_and_is_no_edit() {
 }
 
 #[test]
+#[ignore = "soak: a variant of users that follow"]
 fn redis_follows_a_first_rewrite_that_removes_a_user() {
     run(
         "redis",
@@ -316,6 +324,7 @@ fn redis_follows_a_first_rewrite_that_removes_a_user() {
 }
 
 #[test]
+#[ignore = "soak: a variant of users that follow"]
 fn redis_takes_a_password_although_it_has_its_own_line_for_the_default_user() {
     run(
         "redis",
@@ -327,6 +336,7 @@ fn redis_takes_a_password_although_it_has_its_own_line_for_the_default_user() {
 }
 
 #[test]
+#[ignore = "soak: a variant of an edit that follows"]
 fn a_file_of_roots_takes_edits_with_which_the_primary_has_not_started() {
     run(
         "mariadb",
@@ -352,6 +362,7 @@ fn redis_loses_only_the_good_setting_that_cannot_work_here_and_never_a_password(
 }
 
 #[test]
+#[ignore = "soak: a variant of a fallback"]
 fn mariadb_loses_only_the_good_setting_that_cannot_work_here_and_never_a_restriction() {
     run(
         "mariadb",
@@ -376,6 +387,7 @@ fn redis_admits_no_remote_client_while_it_tries_settings() {
 }
 
 #[test]
+#[ignore = "soak: a variant of closed ports"]
 fn mariadb_admits_no_remote_client_while_it_tries_settings() {
     let steps = r#"export REMOTE='mariadb --no-defaults -h 10.0.0.9 -u app -e do(0)'
         add "$CONF" skip_name_resolve; start; ask 'create user app'; rm -f admitted
@@ -385,6 +397,7 @@ fn mariadb_admits_no_remote_client_while_it_tries_settings() {
 }
 
 #[test]
+#[ignore = "soak: a variant of an edit that follows"]
 fn many_removed_settings_follow_but_the_primary_undoes_a_reset() {
     run(
         "redis",
@@ -421,6 +434,7 @@ fn redis_evicts_and_refuses_only_as_the_last_primary_did() {
 }
 
 #[test]
+#[ignore = "soak: a variant of harmful settings"]
 fn mariadb_refuses_writes_only_if_the_last_primary_did() {
     run(
         "mariadb",
@@ -436,6 +450,7 @@ fn mariadb_refuses_writes_only_if_the_last_primary_did() {
 }
 
 #[test]
+#[ignore = "soak: a variant of harmful settings"]
 fn postgresql_refuses_or_delays_writes_only_if_the_last_primary_did() {
     run(
         "postgresql",
@@ -449,6 +464,7 @@ fn postgresql_refuses_or_delays_writes_only_if_the_last_primary_did() {
 }
 
 #[test]
+#[ignore = "soak: a variant of harmful settings"]
 fn no_fallback_tries_a_harmful_setting_that_the_last_primary_lacked() {
     run(
         "redis",
@@ -461,6 +477,7 @@ fn no_fallback_tries_a_harmful_setting_that_the_last_primary_lacked() {
 }
 
 #[test]
+#[ignore = "soak: a variant of an edit that follows"]
 fn redis_listens_on_those_of_its_addresses_that_this_node_has() {
     run(
         "redis",
@@ -477,6 +494,7 @@ fn redis_listens_on_those_of_its_addresses_that_this_node_has() {
 }
 
 #[test]
+#[ignore = "soak: a variant of a fallback"]
 fn an_include_that_is_missing_or_unreadable_gets_the_primarys_settings() {
     run(
         "redis",
@@ -494,6 +512,7 @@ fn an_include_that_is_missing_or_unreadable_gets_the_primarys_settings() {
 }
 
 #[test]
+#[ignore = "soak: a variant of a fallback"]
 fn redis_serves_as_the_primary_did_if_only_this_node_names_something_unusable() {
     for (lines, name) in [
         (r#""aclfile $TOP/absent/acl""#, "aclfile"),
@@ -549,6 +568,7 @@ const BROKEN_TLS: &str = r#"certify() {
     expect b subject"#;
 
 #[test]
+#[ignore = "soak: a variant of a borrowed certificate"]
 fn redis_borrows_the_primarys_certificate_while_its_own_is_unusable() {
     let steps = r#"tls() {
             add "$CONF" 'tls-port 6380' 'tls-auth-clients no' "tls-cert-file $1/crt" \
@@ -560,6 +580,7 @@ fn redis_borrows_the_primarys_certificate_while_its_own_is_unusable() {
 }
 
 #[test]
+#[ignore = "soak: a variant of a borrowed certificate"]
 fn mariadb_borrows_the_primarys_certificate_while_its_own_is_unusable() {
     let steps = r#"tls() { add "$CONF" "ssl_cert = $1/crt" "ssl_key = $1/key"; }
         served() { openssl s_client -starttls mysql -connect 127.0.0.1:3306; }"#;
@@ -578,6 +599,7 @@ fn postgresql_borrows_the_primarys_certificate_and_never_gives_tls_up() {
 }
 
 #[test]
+#[ignore = "soak: a variant of a borrowed certificate"]
 fn files_of_tls_that_no_server_could_load_neither_spread_nor_prevent_a_takeover() {
     run(
         "postgresql",
