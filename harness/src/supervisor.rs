@@ -168,6 +168,9 @@ impl Supervisor {
         let mut command = Command::new(&self.program);
         command.args(["--exact", name, "--color=never"]).env(MISSING_FILE, &missing);
         command.args(self.options.run_ignored.then_some("--include-ignored")).stdin(Stdio::null());
+        // Cargo sets this for dynamic Rust libraries, which no test uses. Every program that a test
+        // starts would search those folders first.
+        command.env_remove("LD_LIBRARY_PATH");
         let is_live = self.options.no_capture && !is_ignored;
         if is_live {
             command.stdout(Stdio::piped());
