@@ -26,8 +26,11 @@ STARTED=${SAFEUSERVAR:-/run}/application-was-started
 CLOSED_PORTS=${SAFEUSERVAR:-/run}/closed-ports
 # This file exists from this node's last refusal of damaged files until a start or a repair.
 REFUSED=${SAFEUSERVAR:-/run}/data-were-refused
-# This file has the position after which a damaged log has been given up.
+# This file has the position after which an administrator has given a damaged log up.
 GIVEN_UP=${SAFEUSERVAR:-/run}/log-given-up
+# A mere suspicion of damage prevents a start only for this long. The other node can return and take
+# over meanwhile.
+DOUBT_WAIT_S=120
 
 # Ends a start because of the damage $1. If that is a gap in a log, $2 is the position before it.
 refuse_data() {
@@ -40,6 +43,17 @@ refuse_data() {
         "too, stop the module, and restore the files from its quarantine or from a" \
         "backup${2:+, or give the later commits up: echo $2 >$GIVEN_UP}" >&2
     exit 65
+}
+
+# Ends a start like refuse_data, unless the suspicion $1 has done so for DOUBT_WAIT_S.
+doubt_data() {
+    since=$(grep -sF -- " $1" "$REFUSED" | sed -n '1s/ .*//p') now=$(date +%s)
+    waited=$((now - ${since:-now}))
+    if [ $waited -ge 0 ] && [ $waited -lt $DOUBT_WAIT_S ]; then
+        refuse_data "$@"
+    else
+        say "warning: $1, and the server starts anyway"
+    fi
 }
 
 has_refused_data() {

@@ -9,8 +9,10 @@ FLUSHED=mysql/.havre-flushed
 SCAN_LIMIT_S=120
 # No account has this uid, so the private server cannot reach the tables that the log names.
 SCAN_UID=65533
-DAMAGE_MESSAGES='Invalid log header checksum|No valid checkpoint|Missing FILE_CHECKPOINT'
-DAMAGE_MESSAGES="$DAMAGE_MESSAGES|Unsupported redo log format|ib_logfile0 is too small"
+# These errors of the private server prove damage. Others may come from its surroundings.
+DAMAGE_ERRORS='structure corruption|valid checkpoint|Missing FILE_CHECKPOINT|is too small'
+# The private server lacks the keys, and its page size comes from settings that may be broken.
+FOREIGN_ERRORS='encrypt|page.size'
 
 flushed_position() {
     as_server timeout 2 head -n 1 -- "$DATA/$FLUSHED" 2>/dev/null | grep -axE '[0-9]{1,18}'
@@ -68,8 +70,8 @@ copy_for_scan() {
         truncate -s 12M "$sandbox/ibdata1" && chown -R $SCAN_UID "$sandbox"
 }
 
-# Lets a private server read the log $1 up to the position $2, and prints its first message about
-# the log's end or about damage. The copy is in memory, because the data's disk may be encrypted.
+# Lets a private server read the log $1 up to the position $2, and prints its messages about
+# errors and the log's end. The copy is in memory, because the data's disk may be encrypted.
 scan_log() (
     sandbox=$(mktemp -d /dev/shm/havre-scan.XXXXXX) || exit
     trap 'rm -rf -- "$sandbox"' EXIT
@@ -77,9 +79,10 @@ scan_log() (
     # shellcheck disable=SC2016 # for the inner shells
     setpriv --reuid=$SCAN_UID --regid=$SCAN_UID --clear-groups timeout -s KILL $SCAN_LIMIT_S \
         sh -c 'sh -c "echo \$\$; exec \"\$@\"" sh "$@" 2>&1 |
-            { read -r server; grep -aE -m 1 "$0"; kill -KILL "$server"; }' \
-        "End of log at LSN=|$DAMAGE_MESSAGES" "$SERVER" --no-defaults --datadir="$sandbox" \
-        --tmpdir="$sandbox" --bootstrap --innodb-use-native-aio=0 --innodb-flush-method=fsync \
+            { read -r server; sed -n "$0"; kill -KILL "$server"; }' \
+        '/End of log at LSN=/{p;q}; s/.*\[ERROR] InnoDB: //p' "$SERVER" --no-defaults \
+        --datadir="$sandbox" --tmpdir="$sandbox" --bootstrap --innodb-use-native-aio=0 \
+        --innodb-flush-method=fsync \
         --innodb-page-size="$(setting innodb_page_size 16k)" </dev/null 2>/dev/null
 )
 
@@ -95,14 +98,18 @@ insist_on_intact_data() {
         log=$(last_used innodb_log_group_home_dir ib_logfile0) ||
             refuse_data "the redo log ib_logfile0 is missing"
         said=$(scan_log "$log" "$flushed")
-        case $said in
-            '') say "warning: $log cannot be checked for damage" && return ;;
-            *'End of log at LSN='*)
-                [ "${said##*=}" -lt "$flushed" ] || return 0
-                refuse_data "$log has a gap after ${said##*=}" "${said##*=}"
-                ;;
-            *) refuse_data "$log is damaged (${said##*InnoDB: })" ;;
-        esac
+        end=$(say "$said" | sed -n 's/.*End of log at LSN=\([0-9]*\).*/\1/p')
+        if [ -n "$end" ]; then
+            [ "$end" -lt "$flushed" ] || return 0
+            refuse_data "$log has a gap after $end" "$end"
+        elif [ -z "$said" ] || say "$said" | grep -qiE "$FOREIGN_ERRORS"; then
+            say "warning: $log cannot be checked for damage"
+        elif say "$said" | grep -qE "$DAMAGE_ERRORS"; then
+            refuse_data "the redo log or the system tablespace is damaged ($(say "$said" | sed q))"
+        else
+            say "$said"
+            doubt_data "a private server cannot read $log"
+        fi
     fi
     # The files may have been replaced by older ones.
     as_server rm -f -- "$DATA/$FLUSHED"

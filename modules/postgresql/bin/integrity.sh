@@ -3,9 +3,6 @@
 # of a start would outdate the other node's copy, which may be intact. Source this file after
 # durability.sh and services.sh.
 
-# A gap in the WAL that may be an unfinished write prevents a start only for this long. The other
-# node can return and take over meanwhile.
-GAP_WAIT_S=120
 # How many pages after the end of the readable WAL a commit is looked for.
 GAP_PAGES='1 2 3 4 8 16 32 64 128'
 
@@ -90,15 +87,11 @@ insist_on_intact_data() {
         refuse_data "the last checkpoint in $PGDATA/pg_wal is damaged"
     [ "$(control_value 'Database cluster state')" != 'shut down' ] || { forget_flushed && return; }
     look_for_gap
-    [ $gap != unknown ] ||
-        say "warning: $PGDATA/pg_wal cannot be checked for damage: ${reason:-pg_waldump is too slow}"
-    case $gap in no | unknown) return 0 ;; esac
-    set -- "$PGDATA/pg_wal has a gap after $last"
-    since=$(grep -sF -- " $1" "$REFUSED" | sed -n '1s/ .*//p') now=$(date +%s)
-    waited=$((now - ${since:-now}))
-    if [ $gap = likely ] && { [ $waited -lt 0 ] || [ $waited -ge $GAP_WAIT_S ]; }; then
-        say "$last" >"$GIVEN_UP"
-    fi
-    refuse_data "$1" "$last"
+    case $gap in
+        no) return 0 ;;
+        likely) doubt_data "$PGDATA/pg_wal has a gap after $last" "$last" ;;
+        certain) refuse_data "$PGDATA/pg_wal has a gap after $last" "$last" ;;
+        *) say "warning: the WAL cannot be checked for damage: ${reason:-pg_waldump is too slow}" ;;
+    esac
     forget_flushed
 }

@@ -3,7 +3,10 @@
 use super::edits::run;
 
 const STATUS: &str = r#"status() { "$BIN/start_prim" >output 2>&1; echo $?; }
-    damage() { yes | dd of="$1" bs=16 seek=$(($2 / 16)) count=1 conv=notrunc status=none; }
+    damage() {
+        yes | dd if="${3:-/dev/stdin}" of="$1" bs=16 seek=$(($2 / 16)) count="${4:-1}" \
+            conv=notrunc status=none
+    }
     bring_back() { rm -r data; cp -a "$1" data; }
     refuses() {
         bring_back intact; damage data/$1; touch before
@@ -61,12 +64,13 @@ fn mariadb_refuses_a_damaged_redo_log_before_it_writes() {
         }
         start; ask 'create database a; create table a.t (s text)'; fill_to $((ring - 400000))
         "$BIN/stop_prim" PRIM STOP >/dev/null; rm data/mysql/.havre-flushed; cp -a data older
-        start; ask 'set global innodb_adaptive_flushing = 0'; fill_to $((ring + 100000))
-        expect 0 echo $((($(lsn last_checkpoint) - first) / ring))
+        start; ask 'set global innodb_adaptive_flushing_lwm = 70'; fill_to $((ring + 100000))
         rows=$(ask 'select count(*) from a.t')
         gap=$((($(lsn flushed) - 5000 - first) % ring + 12288))
-        check; crash; cp -a data intact
-        for spot in 16 $gap; do refuses "ib_logfile0 $spot"; done
+        check; expect 0 echo $((($(lsn last_checkpoint) - first) / ring)); crash; cp -a data intact
+        for spot in 'ibdata1 32' 'ib_logfile0 0 /dev/zero 256' "ib_logfile0 $gap"; do
+            refuses "$spot"
+        done
         give_up; crash; expect '' find data -name .havre-flushed
         bring_back intact; rm data/ib_logfile0; expect 65 status
         bring_back intact; is_checked
