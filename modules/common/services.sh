@@ -24,7 +24,7 @@ SILENCE=${SAFEUSERVAR:-/run}/application-is-silent
 STARTED=${SAFEUSERVAR:-/run}/application-was-started
 # This file lists the routing rules that keep remote clients out.
 CLOSED_PORTS=${SAFEUSERVAR:-/run}/closed-ports
-# This file exists from this node's last refusal of damaged files until a start or a repair.
+# This file exists from a refusal or a suspicion of damaged files until a start or a repair.
 REFUSED=${SAFEUSERVAR:-/run}/data-were-refused
 # This file has the position after which an administrator has given a damaged log up.
 GIVEN_UP=${SAFEUSERVAR:-/run}/log-given-up
@@ -52,8 +52,20 @@ doubt_data() {
     if [ $waited -ge 0 ] && [ $waited -lt $DOUBT_WAIT_S ]; then
         refuse_data "$@"
     else
-        say "warning: $1, and the server starts anyway"
+        suspect_data "$1"
     fi
+}
+
+# Lets a start go on despite $1. If it fails, the other node quarantines what its resync overwrites.
+suspect_data() {
+    say "warning: $1, and the server starts anyway"
+    : >>"$REFUSED"
+}
+
+# Ends a failed start. After the exit code 65, a resync from this node quarantines.
+give_start_up() {
+    ! has_refused_data || exit 65
+    exit 1
 }
 
 has_refused_data() {

@@ -9,10 +9,11 @@ FLUSHED=mysql/.havre-flushed
 SCAN_LIMIT_S=120
 # No account has this uid, so the private server cannot reach the tables that the log names.
 SCAN_UID=65533
-# These errors of the private server prove damage. Others may come from its surroundings.
+# These errors of the scan prove damage. Others may come from its surroundings.
 DAMAGE_ERRORS='structure corruption|valid checkpoint|Missing FILE_CHECKPOINT|is too small'
+DAMAGE_ERRORS="$DAMAGE_ERRORS|Input/output error"
 # The private server lacks the keys, and its page size comes from settings that may be broken.
-FOREIGN_ERRORS='encrypt|page.size'
+FOREIGN_ERRORS='encrypt|page.size|No space left'
 
 flushed_position() {
     as_server timeout 2 head -n 1 -- "$DATA/$FLUSHED" 2>/dev/null | grep -axE '[0-9]{1,18}'
@@ -28,12 +29,13 @@ note_flushed() {
 }
 
 # Prints the path of the file $2 in the folder where the server has last had the option $1, or else
-# in the configured one.
+# in the configured one. Fails if it is in neither.
 last_used() {
     for folder in "$(place_record | value_of "used:$1")" "$(setting "$1" .)"; do
         case $folder in /*) ;; .) folder=$DATA ;; *) folder=$DATA/$folder ;; esac
         ! [ -e "$folder/$2" ] || { say "$folder/$2" && return; }
     done
+    say "$folder/$2"
     return 1
 }
 
@@ -46,7 +48,7 @@ needed_blocks() {
         (NR == 513 || NR == 1025) && $1 >= first && (!start || $1 < start) { start = $1 }
         (NR == 514 || NR == 1026) && $1 > end { end = $1 }
         END {
-            if (!NR) exit
+            if (ring > 0 && !NR) exit
             if (ring <= 0 || !start) { print 0, 1; exit }
             from = (start - first) % ring
             to = from + (end > start ? end - start : 0) + 2 ^ 20
@@ -67,7 +69,7 @@ copy_for_scan() {
     system=$(setting innodb_data_file_path ibdata1 | sed 's/:.*//')
     case $system in /*) ;; *) system=$(last_used innodb_data_home_dir "$system") ;; esac
     as_server timeout $SCAN_LIMIT_S head -c 12M -- "$system" >"$sandbox/ibdata1" &&
-        truncate -s 12M "$sandbox/ibdata1" && chown -R $SCAN_UID "$sandbox"
+        truncate -s 12M "$sandbox/ibdata1" && chown -R $SCAN_UID "$sandbox" 2>/dev/null
 }
 
 # Lets a private server read the log $1 up to the position $2, and prints its messages about
@@ -75,7 +77,8 @@ copy_for_scan() {
 scan_log() (
     sandbox=$(mktemp -d /dev/shm/havre-scan.XXXXXX) || exit
     trap 'rm -rf -- "$sandbox"' EXIT
-    copy_for_scan "$1" "$2" || exit
+    export LC_ALL=C
+    copy_for_scan "$1" "$2" 2>&1 || exit
     # shellcheck disable=SC2016 # for the inner shells
     setpriv --reuid=$SCAN_UID --regid=$SCAN_UID --clear-groups timeout -s KILL $SCAN_LIMIT_S \
         sh -c 'sh -c "echo \$\$; exec \"\$@\"" sh "$@" 2>&1 |
@@ -96,19 +99,19 @@ insist_on_intact_data() {
         [ "$PRODUCT" = MariaDB ] && ! is_older "$VERSION" 10.8 &&
         last_used innodb_data_home_dir ibtmp1 >/dev/null; then
         log=$(last_used innodb_log_group_home_dir ib_logfile0) ||
-            refuse_data "the redo log ib_logfile0 is missing"
+            refuse_data "$log is missing"
         said=$(scan_log "$log" "$flushed")
         end=$(say "$said" | sed -n 's/.*End of log at LSN=\([0-9]*\).*/\1/p')
         if [ -n "$end" ]; then
             [ "$end" -lt "$flushed" ] || return 0
             refuse_data "$log has a gap after $end" "$end"
         elif [ -z "$said" ] || say "$said" | grep -qiE "$FOREIGN_ERRORS"; then
-            say "warning: $log cannot be checked for damage"
+            suspect_data "$log cannot be checked for damage"
         elif say "$said" | grep -qE "$DAMAGE_ERRORS"; then
             refuse_data "the redo log or the system tablespace is damaged ($(say "$said" | sed q))"
         else
             say "$said"
-            doubt_data "a private server cannot read $log"
+            doubt_data "the redo log or the system tablespace cannot be read"
         fi
     fi
     # The files may have been replaced by older ones.

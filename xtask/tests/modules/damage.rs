@@ -9,7 +9,7 @@ const STATUS: &str = r#"status() { "$BIN/start_prim" >output 2>&1; echo $?; }
     }
     bring_back() { rm -r data; cp -a "$1" data; }
     refuses() {
-        bring_back intact; damage data/$1; touch before
+        bring_back intact; ${2:-damage} data/$1; touch before
         expect "$1 65" eval "echo $1; status"
         expect '' find data -newer before
     }
@@ -50,6 +50,25 @@ fn postgresql_refuses_damage_before_it_writes_and_a_doubtful_gap_only_for_a_whil
     );
 }
 
+#[test]
+fn postgresql_refuses_lost_and_emptied_files_but_not_blank_ones_that_it_has_yet_to_use() {
+    run_with_damage(
+        "postgresql",
+        r#"next_file() { ask 'insert into t values (1); select pg_walfile_name(pg_switch_wal())'; }
+        start; ask 'create table t (n int); checkpoint'
+        first=pg_wal/$(next_file) second=pg_wal/$(next_file); ask 'insert into t values (1)'
+        third=pg_wal/$(ask 'select pg_walfile_name(pg_current_wal_lsn())'); check; crash
+        for n in $(seq 10 59); do as_user truncate -s 16M "data/${third%??}$n"; done
+        cp -a data intact
+        for file in global/pg_control "$first" "$second" "$third"; do
+            refuses "$file" rm; refuses "$file" 'truncate -s 0'
+        done
+        bring_back intact; rm "data/$third" data/pg_wal/*[1-5][0-9]; expect 65 status
+        bring_back intact; is_checked
+        expect 3 ask 'select count(*) from t'"#,
+    );
+}
+
 /// The log wraps around between its checkpoint and the damage.
 #[test]
 fn mariadb_refuses_a_damaged_redo_log_before_it_writes() {
@@ -71,8 +90,7 @@ fn mariadb_refuses_a_damaged_redo_log_before_it_writes() {
         for spot in 'ibdata1 32' 'ib_logfile0 0 /dev/zero 256' "ib_logfile0 $gap"; do
             refuses "$spot"
         done
-        give_up; crash; expect '' find data -name .havre-flushed
-        bring_back intact; rm data/ib_logfile0; expect 65 status
+        refuses ib_logfile0 'truncate -s 0'; refuses ib_logfile0 rm; refuses ibdata1 rm
         bring_back intact; is_checked
         expect $rows ask 'select count(*) from a.t'
         check; "$BIN/stop_prim" PRIM STOP >/dev/null; cp -a older/. data; start

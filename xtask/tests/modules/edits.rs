@@ -9,7 +9,10 @@ const PRELUDE: &str = r#"BIN=$1; cd "$SAFEUSERVAR"; export TOP=$PWD SAFEUSERVAR=
     mkdir a b a/etc a/var b/etc b/var; install -d -o nobody run; NODE=
     on() { [ -z "$NODE" ] || mv etc var "$NODE"; NODE=$1; mv "$1"/* .; }
     as_user() { setpriv --reuid=nobody --regid="$(id -g nobody)" --clear-groups "$@"; }
-    start() { "$BIN/start_prim" >output 2>&1 || echo error: "$NODE does not start:" $(cat output); }
+    start() {
+        "$BIN/start_prim" >output 2>&1 ||
+            echo error: "$NODE does not start:" $(cat output; tail log)
+    }
     crash() { "$BIN/stop_prim" force >/dev/null 2>&1; }
     restart() { "$BIN/stop_prim" PRIM PRIM restart >/dev/null 2>&1; start; }
     fail_over() { crash; on "$1"; start; }
