@@ -191,8 +191,8 @@ fn random_plans_find_the_planted_bugs_that_only_leave_the_application_down() {
     let mut missed = Vec::new();
     // The seed that last found a bug is tried first, because the whole search is slow.
     for (mutant, known) in [
-        (Mutant::NeverRetries, 2),
-        (Mutant::HeldNodeKeepsData, 52),
+        (Mutant::NeverRetries, 1),
+        (Mutant::HeldNodeKeepsData, 326),
         (Mutant::RoleNotLent, 3),
         (Mutant::LayoutPartsLate, 64),
         (Mutant::LayoutAwaitsBrokenNode, 40),
@@ -200,13 +200,13 @@ fn random_plans_find_the_planted_bugs_that_only_leave_the_application_down() {
         (Mutant::LayoutRetiresNoWitness, 496),
         (Mutant::IdlePrimaryOutdates, 211),
         (Mutant::FailoverOutdatesAtOnce, 148),
-        (Mutant::OutdatedSettingsBlock, 1_428),
+        (Mutant::OutdatedSettingsBlock, 859),
         (Mutant::IdleStaysNotFlushed, 686),
         (Mutant::ClientNetworkIgnored, 186),
-        (Mutant::ClientPathsIgnored, 3_874),
-        (Mutant::WitnessIgnoresHistory, 36),
-        (Mutant::LastManStops, 24),
-        (Mutant::NeverRejoins, 754),
+        (Mutant::ClientPathsIgnored, 741),
+        (Mutant::WitnessIgnoresHistory, 67),
+        (Mutant::LastManStops, 27),
+        (Mutant::NeverRejoins, 532),
     ] {
         let stays_down =
             |bug, seed| run(recipe, bug, seed).violated().contains(&Property::ComesBack);

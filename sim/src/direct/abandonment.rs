@@ -141,7 +141,9 @@ impl Abandonments {
             }
         }
         self.lone_fault.take_if(|_| has_changed && heir.is_none());
-        if let Some((_, next)) = direct.queue.peek().filter(|(_, next)| direct.disturbs(next)) {
+        if let Some((_, next)) = direct.queue.peek().filter(|(_, next)| direct.disturbs(next))
+            && !self.lone_fault.is_some_and(|it| it.outlasts(direct, next))
+        {
             (self.lone_fault, self.heir) = (LoneFault::of(direct, next), None);
         }
     }

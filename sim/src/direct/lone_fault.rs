@@ -67,6 +67,13 @@ impl LoneFault {
         (direct.roster.is_fixed() && direct.is_calmly_protected()).then_some(fault)
     }
 
+    /// Returns whether the heir keeps its claim after `event`. In a switchover, the former primary
+    /// is in sync before the application starts, so it misses no write.
+    pub(super) fn outlasts(self, direct: &DirectEngine<'_>, event: &SimulatedEvent) -> bool {
+        matches!((self, event), (Self::Switchover { .. }, SimulatedEvent::Step(index))
+            if matches!(direct.plan.steps[*index].action, PlanAction::Write(_)))
+    }
+
     /// Returns whether the heir's peer must die before the heir takes over.
     pub(super) const fn needs_death(self) -> bool {
         !matches!(self, Self::ClientsLost { .. })
