@@ -59,7 +59,8 @@ doubt_data() {
 # Lets a start go on despite $1. If it fails, the other node quarantines what its resync overwrites.
 suspect_data() {
     say "warning: $1, and the server starts anyway"
-    : >>"$REFUSED"
+    touch -- "$REFUSED"
+    return 0
 }
 
 # Ends a failed start. After the exit code 65, a resync from this node quarantines.

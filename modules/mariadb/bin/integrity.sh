@@ -107,6 +107,7 @@ insist_on_intact_data() {
             refuse_data "$log has a gap after $end" "$end"
         elif [ -z "$said" ] || say "$said" | grep -qiE "$FOREIGN_ERRORS"; then
             suspect_data "$log cannot be checked for damage"
+            return
         elif say "$said" | grep -qE "$DAMAGE_ERRORS"; then
             refuse_data "the redo log or the system tablespace is damaged ($(say "$said" | sed q))"
         else
@@ -115,6 +116,6 @@ insist_on_intact_data() {
         fi
     fi
     # The files may have been replaced by older ones.
-    as_server rm -f -- "$DATA/$FLUSHED"
+    as_server timeout 5 rm -f -- "$DATA/$FLUSHED"
     return 0
 }

@@ -120,7 +120,7 @@ insist_on_intact_data() {
         no) return 0 ;;
         likely) doubt_data "$PGDATA/pg_wal has a gap after $last" "$last" ;;
         certain) refuse_data "$PGDATA/pg_wal has a gap after $last" "$last" ;;
-        *) suspect_data "the WAL cannot be checked for damage (${reason:-a timeout})" ;;
+        *) suspect_data "the WAL cannot be checked for damage (${reason:-a timeout})" && return ;;
     esac
     forget_flushed
 }

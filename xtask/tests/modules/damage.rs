@@ -78,7 +78,7 @@ fn mariadb_refuses_a_damaged_redo_log_before_it_writes() {
         first=$(od -An -tu8 --endian=big -j 8 -N 8 data/ib_logfile0) ring=$(((4 << 20) - 12288))
         fill_to() {
             until [ $(($(lsn flushed) - first)) -gt $1 ]; do
-                ask "insert into a.t select repeat('x', 200) from a.seq_1_to_1000"
+                ask "insert into a.t select repeat('x', 200) from a.seq_1_to_1000" || exit
             done
         }
         start; ask 'create database a; create table a.t (s text)'; fill_to $((ring - 400000))
@@ -90,6 +90,10 @@ fn mariadb_refuses_a_damaged_redo_log_before_it_writes() {
         for spot in 'ibdata1 32' 'ib_logfile0 0 /dev/zero 256' "ib_logfile0 $gap"; do
             refuses "$spot"
         done
+        bring_back intact; mount -t tmpfs -o size=64k none /dev/shm; damage data/ibdata1 32
+        rm var/data-were-refused; expect 65 status; umount /dev/shm
+        expect 1 grep -c 'cannot be checked' output
+        expect data/mysql/.havre-flushed find data -name .havre-flushed
         refuses ib_logfile0 'truncate -s 0'; refuses ib_logfile0 rm; refuses ibdata1 rm
         bring_back intact; is_checked
         expect $rows ask 'select count(*) from a.t'

@@ -73,7 +73,9 @@ const MARIADB: &str = r#"CONF=$TOP/etc/conf.d/50-server.cnf
         COMMAND="mariadbd --defaults-file=$TOP/etc/my.cnf" PROBE="mariadb-admin -S run/socket ping"
     ask() { mariadb --no-defaults -S run/socket -NBe "$1"; }
     show() { for name; do ask "select @@$name"; done; }
-    as_user mariadb-install-db --no-defaults --datadir="$TOP/data" --innodb-log-file-size=4M
+    # A server that starts deletes the temporary tables of all others in its tmpdir.
+    as_user mariadb-install-db --no-defaults --datadir="$TOP/data" --innodb-log-file-size=4M \
+        --tmpdir="$TOP/run"
     for node in b a; do
         on $node; mkdir etc/conf.d; add etc/my.cnf '[client-server]' "!includedir $TOP/etc/conf.d/"
         add "$CONF" '[mysqld]' 'user = nobody' "datadir = $TOP/data" "socket = $TOP/run/socket" \
