@@ -24,6 +24,7 @@ use havre_lab::{
         pair::{LaboratoryPair, MODULE, PairSpec},
     },
 };
+use havre_linux::storage::descriptor_store::{self, DescriptorStoreClient};
 
 use crate::{
     console_support::comes_true,
@@ -211,6 +212,10 @@ fn a_killed_watchdog_and_descriptor_store_are_replaced_so_that_a_restart_is_stil
         let is_replaced = || helper_of(daemon, command).is_some_and(|new| new != old);
         assert!(comes_true(is_replaced), "{command} is not started again");
     }
+    // A new store may still have met the folder, and exit. Only the handover proves the repair.
+    let socket = descriptor_store::socket_in(&fixture.pair.cluster.state_dir(0));
+    let held = || DescriptorStoreClient::connect(&socket)?.directories();
+    assert!(comes_true(|| held().is_ok_and(|it| !it.is_empty())), "no store keeps the mount");
     assert!(fixture.workload.wait_for(100, LIMIT), "the application does not respond");
     fixture.pair.cluster.kill_daemon(0).expect("the daemon runs");
     fixture.pair.cluster.start(0).expect("it starts again");
