@@ -10,6 +10,9 @@ DURABLE_WRITE='new=${0##*/} && new=${0%/*}/.${new#.}.new && rm -f -- "$new" &&
     if [ -n "${COPY_OF:-}" ]; then cp -PpT -- "$COPY_OF" "$new"; else cat >"$new"; fi &&
     { [ -L "$new" ] || sync "$new"; } && mv -fT -- "$new" "$0" && sync "${0%/*}/" ||
     { rm -f -- "$new"; exit 1; }'
+# A command that removes the file $0, if there is one.
+# shellcheck disable=SC2016,SC2034 # for the inner shell of other scripts
+DURABLE_REMOVAL='! [ -e "$0" ] || { rm -f -- "$0" && sync "${0%/*}/"; }'
 
 write_durably() {
     sh -c "$DURABLE_WRITE" "$1"

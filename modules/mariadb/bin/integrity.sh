@@ -116,6 +116,6 @@ insist_on_intact_data() {
         fi
     fi
     # The files may have been replaced by older ones.
-    as_server timeout 5 rm -f -- "$DATA/$FLUSHED"
+    as_server timeout 5 sh -c "$DURABLE_REMOVAL" "$DATA/$FLUSHED"
     return 0
 }

@@ -105,7 +105,7 @@ note_flushed() {
 
 # After a restore or a gap, the WAL goes on from an earlier position.
 forget_flushed() {
-    (quietly_as_owner timeout 5 rm -f -- "$FLUSHED")
+    (quietly_as_owner timeout 5 sh -c "$DURABLE_REMOVAL" "$FLUSHED")
     return 0
 }
 
