@@ -1,6 +1,6 @@
-//! Archives the blocks that a resync overwrites because a comparison has found them different.
+//! Archives the blocks that a resync overwrites or removes because the source's copy differs.
 //!
-//! A comparison cannot tell the application's write from damage on the source's disk, so the
+//! A resync cannot tell the application's change from damage on the source's disk, so the
 //! target's block may be the only intact version. The archive is a tar file with one member
 //! `SECONDS/PATH/OFFSET` for each block. It never stops a resync.
 //!
@@ -81,6 +81,11 @@ impl OverwrittenBlocks {
             let appended = self.append(folder, &members);
             self.end_after(folder, appended);
         }
+    }
+
+    /// Returns in how many regions blocks were archived, or `None` if no more are taken.
+    pub fn regions(&self) -> Option<usize> {
+        (!self.has_ended).then_some(self.regions.len())
     }
 
     pub fn sync(&mut self, folder: &dyn ArchiveFolder) {

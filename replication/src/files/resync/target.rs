@@ -61,6 +61,7 @@ pub struct ResyncTarget {
     open: Option<RewrittenFile>,
     patched: PatchedFiles,
     overwritten: OverwrittenBlocks,
+    removed: OverwrittenBlocks,
     /// The file that is being compared, and how many bytes from its start were found to be equal.
     equal: Option<(Location, u64)>,
     /// The number of *displaced* directories. These held excluded files, and were quarantined
@@ -90,9 +91,9 @@ impl ResyncTarget {
     /// Creates the target's half of a resync. If a quarantine is given, files that differ are
     /// quarantined before they are changed. `stamp` is the current time in seconds since 1970.
     pub fn new(quarantine: Option<FileQuarantine>, stamp: u64, protocol: u16) -> Self {
-        let (is_exact, overwritten) =
-            (protocol >= STREAM_PROTOCOL_LINKS, OverwrittenBlocks::new(stamp));
-        Self { quarantine, is_exact, overwritten, stamp, ..Self::default() }
+        let is_exact = protocol >= STREAM_PROTOCOL_LINKS;
+        let [overwritten, removed] = [stamp; 2].map(OverwrittenBlocks::new);
+        Self { quarantine, is_exact, overwritten, removed, stamp, ..Self::default() }
     }
 
     /// If `rewriting` is true, makes the target request all data instead of comparing it. This is
@@ -490,6 +491,7 @@ impl ResyncTarget {
         if let Some(quarantine) = &mut self.quarantine {
             quarantine.before_removal(places, place)?;
         }
+        self.keep_removed(places, place);
         let (dir, name) = places.parent(place)?;
         places.forget_parents();
         removal::remove(places, &*dir, name, place)

@@ -13,7 +13,7 @@ use havre_core::replication::{
     record::{AllocateMode, Location},
 };
 
-use super::{PatchedFiles, ResyncTarget, SecondaryCopy, set_attributes, tolerating, unless_full};
+use super::{ResyncTarget, SecondaryCopy, set_attributes, tolerating, unless_full};
 use crate::{
     files::{directories::ReplicatedDirectories, links},
     fs::{EntryOf, FileHandle, ITSELF, InodeKind, InodeStatus, OpenFor, Xattrs, found, set_xattrs},
@@ -145,10 +145,52 @@ impl ResyncTarget {
         }
         for (own, name, _) in files.values().filter(|(it, ..)| it.kind == InodeKind::File) {
             // The comparison replaces a program that is running.
-            let freed = free_surplus(places, name, own, shrunk, &mut self.patched);
+            let freed = self.free_surplus(places, name, own, shrunk);
             tolerating(&[ErrorKind::ExecutableFileBusy], freed)?;
         }
         Ok(())
+    }
+
+    /// Truncates a file and punches its holes. Its attributes stay, because they may already be final.
+    fn free_surplus(
+        &mut self,
+        places: &ReplicatedDirectories,
+        place: &Location,
+        own: &InodeStatus,
+        ShrunkFile { footprint, holes, .. }: &ShrunkFile,
+    ) -> io::Result<()> {
+        // Reserved blocks look like holes, and may lie beyond the end. Only totals reveal them.
+        let has_reserve =
+            own.allocated > footprint.allocated.saturating_add(places.geometry().block_bytes);
+        let is_long = has_reserve || own.size > footprint.size;
+        if !is_long && holes.is_empty() {
+            return Ok(());
+        }
+        let file = places.open(place, OpenFor::Writing)?;
+        let mut filled: Vec<Range<u64>> = Vec::new();
+        for hole in holes {
+            if has_reserve || file.next_data(hole.start)?.is_some_and(|data| data < hole.end) {
+                filled.push(hole.clone());
+            }
+        }
+        if !is_long && filled.is_empty() {
+            return Ok(());
+        }
+        let xattrs = file.xattrs(ITSELF)?;
+        let cut = (own.size > footprint.size).then_some(footprint.size..own.size);
+        for range in filled.iter().cloned().chain(cut) {
+            self.keep_range(places, place, range);
+        }
+        self.patched.note(place, &*file, own.allocated.saturating_sub(footprint.allocated))?;
+        // Splitting an extent can need a block. Pruning others may free one for the comparison.
+        if is_long {
+            unless_full(file.set_len(own.size.min(footprint.size)))?;
+        }
+        for hole in filled {
+            unless_full(file.allocate(AllocateMode::PunchHole, hole))?;
+        }
+        set_attributes(&*file, own.attributes, own.attributes)?;
+        set_xattrs(&*file, ITSELF, &xattrs)
     }
 
     pub(super) fn prunable(
@@ -180,42 +222,4 @@ fn may_free_xattrs((dir, name): EntryOf<'_>, own: &InodeStatus, kind: OutlinedKi
     };
     let bytes = |all: Xattrs| all.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>();
     is_larger && dir.xattrs(name).is_ok_and(|all| bytes(all) > INODE_XATTR_BYTES)
-}
-
-/// Truncates a file and punches its holes. Its attributes stay, because they may already be final.
-fn free_surplus(
-    places: &ReplicatedDirectories,
-    place: &Location,
-    own: &InodeStatus,
-    ShrunkFile { footprint, holes, .. }: &ShrunkFile,
-    patched: &mut PatchedFiles,
-) -> io::Result<()> {
-    // Reserved blocks look like holes, and may lie beyond the end. Only the totals reveal them.
-    let has_reserve =
-        own.allocated > footprint.allocated.saturating_add(places.geometry().block_bytes);
-    let is_long = has_reserve || own.size > footprint.size;
-    if !is_long && holes.is_empty() {
-        return Ok(());
-    }
-    let file = places.open(place, OpenFor::Writing)?;
-    let mut filled: Vec<Range<u64>> = Vec::new();
-    for hole in holes {
-        if has_reserve || file.next_data(hole.start)?.is_some_and(|data| data < hole.end) {
-            filled.push(hole.clone());
-        }
-    }
-    if !is_long && filled.is_empty() {
-        return Ok(());
-    }
-    let xattrs = file.xattrs(ITSELF)?;
-    patched.note(place, &*file, own.allocated.saturating_sub(footprint.allocated))?;
-    // Splitting an extent can need a block. Pruning other files may free one for the comparison.
-    if is_long {
-        unless_full(file.set_len(own.size.min(footprint.size)))?;
-    }
-    for hole in filled {
-        unless_full(file.allocate(AllocateMode::PunchHole, hole))?;
-    }
-    set_attributes(&*file, own.attributes, own.attributes)?;
-    set_xattrs(&*file, ITSELF, &xattrs)
 }

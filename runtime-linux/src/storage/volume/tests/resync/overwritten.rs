@@ -2,15 +2,18 @@
 
 use std::process::Command;
 
+use havre_core::replication::item::{FileFootprint, ShrunkFile};
+
 use super::*;
 
 const ARCHIVE: &str = ".havre/overwritten/latest.tar";
+const REMOVED: &str = ".havre/overwritten/removed-latest.tar";
 
 /// Returns the folder into which `tar` has unpacked the target's archive, and the members' names.
-fn unpack(pair: &Pair) -> (TempDir, Vec<String>) {
+fn unpack(pair: &Pair, archive: &str) -> (TempDir, Vec<String>) {
     let folder = tempdir().expect("tempdir");
     let mut tar = Command::new("tar");
-    let done = tar.arg("-xvif").arg(pair.target(ARCHIVE)).current_dir(&folder).output();
+    let done = tar.arg("-xvif").arg(pair.target(archive)).current_dir(&folder).output();
     let done = done.expect("tar runs");
     assert!(done.status.success(), "{done:?}");
     (folder, String::from_utf8_lossy(&done.stdout).lines().map(str::to_owned).collect())
@@ -34,12 +37,54 @@ fn the_blocks_that_a_comparison_overwrites_are_archived() {
     let marked = it.write("large", 0, b"x");
     it.copy_dirty(marked);
 
-    let (folder, mut names) = unpack(&it);
+    let (folder, mut names) = unpack(&it, ARCHIVE);
     names.sort();
     assert_eq!(names, [format!("0/large/{}", 5 << 20), format!("0/{long}/0")]);
     let kept = |name: &String| fs::read(folder.path().join(name)).expect("it is unpacked");
     assert!(kept(&names[0]) == large[5 << 20..][..64 << 10]);
     assert_eq!(kept(&names[1]), b"small");
+}
+
+#[test]
+fn what_the_source_has_lost_is_archived_before_it_is_removed_or_cut_off() {
+    need::programs(&["tar"]);
+    let (intact, half) = (pattern(2 << 20, 1), 1 << 20);
+    for prunes in [false, true] {
+        let mut it = Pair::new();
+        fs::create_dir(it.target("folder")).expect("mkdir");
+        for name in ["lost", "folder/lost", "short", "hollow"] {
+            fs::write(it.target(name), &intact).expect("write");
+        }
+        for (name, len) in [("short", half), ("hollow", intact.len())] {
+            fs::write(it.source(name), &intact[..half]).expect("write");
+            let file = fs::File::options().write(true).open(it.source(name)).expect("open");
+            file.set_len(len as u64).expect("set_len");
+        }
+        // The pruning of a resync sends these steps before anything is compared.
+        for (name, size) in [("short", 1 << 20), ("hollow", 2 << 20)].into_iter().filter(|_| prunes)
+        {
+            let step = ResyncStep::Shrink(ShrunkFile {
+                file: at(name),
+                others: Vec::new(),
+                may_unlink: false,
+                footprint: FileFootprint { links: 1, size, allocated: 1 << 20 },
+                holes: Vec::from_iter((size > 1 << 20).then_some(1 << 20..size)),
+            });
+            let Direct { performer, places, dirty, .. } = &mut it.link;
+            performer.step(places, dirty, &step, &[]).expect("it shrinks");
+        }
+        it.copy(&everything());
+        it.assert_equal();
+
+        let (folder, _) = unpack(&it, REMOVED);
+        // Without pruning, the comparison finds the hole.
+        let hole = prunes.then_some(("hollow", half));
+        for (name, at) in [("lost", 0), ("folder/lost", 0), ("short", half)].into_iter().chain(hole)
+        {
+            let kept = fs::read(folder.path().join(format!("0/{name}/{at}")));
+            assert!(kept.is_ok_and(|kept| kept == intact[at..]), "{name}");
+        }
+    }
 }
 
 #[test]
@@ -54,5 +99,5 @@ fn a_member_that_a_power_cut_has_torn_does_not_hide_later_ones() {
         let archive = fs::File::options().write(true).open(it.target(ARCHIVE)).expect("open");
         archive.set_len(stamp * 4096).expect("the length was durable before the content");
     }
-    assert_eq!(unpack(&it).1, ["1/f/0", "2/f/0"]);
+    assert_eq!(unpack(&it, ARCHIVE).1, ["1/f/0", "2/f/0"]);
 }
