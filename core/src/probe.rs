@@ -152,13 +152,16 @@ pub struct PathFinding {
     pub gateway: Option<ReplyDelay>,
 }
 
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// The order goes from bad to good, apart from the first two.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum PingResult {
     /// Nothing has come back, or no ping was sent.
     #[default]
     Silent,
     /// A router has reported that it cannot deliver the ping.
     Bounced,
+    /// The client is silent, but a router or another host of its network has replied.
+    NearEcho,
     Echo,
 }
 

@@ -54,9 +54,9 @@ struct FailingSpell {
     first: Instant,
     last: Instant,
     probes: u32,
-    /// A client whom the replies have not reached, and whether it has then answered a ping.
+    /// A client whom the replies have not reached, and what has then become of a ping.
     lost_client: Option<Ipv4Addr>,
-    had_echo: Option<bool>,
+    first_ping: Option<PingResult>,
     /// When other clients were last served.
     served_at: Option<Instant>,
     /// How many ports the knocks have found open.
@@ -72,7 +72,7 @@ impl FailingSpell {
             last: now,
             probes: 0,
             lost_client: None,
-            had_echo: None,
+            first_ping: None,
             served_at: None,
             open_ports: None,
             settings: None,
@@ -107,8 +107,8 @@ impl ClientBlame {
         }
         let has_changed = self.spell.as_mut().is_some_and(|it| {
             let is_back = it.lost_client.is_some()
-                && !*it.had_echo.get_or_insert(found.ping == PingResult::Echo)
-                && found.ping == PingResult::Echo;
+                && found.ping > *it.first_ping.get_or_insert(found.ping)
+                && found.ping >= PingResult::NearEcho;
             let differs = |settings| *it.settings.get_or_insert(settings) != settings;
             found.settings.is_some_and(differs) || is_back
         });

@@ -116,7 +116,7 @@ pub(super) struct PathComparison {
     probes: u32,
     /// The client that was last pinged, and the result.
     last_ping: Option<(Ipv4Addr, PingResult)>,
-    /// Since when only another node gets that client's echo, or only this node's pings bounce.
+    /// Since when another node's pings to that client get further than this node's.
     lacks_echo_since: Option<Instant>,
     /// Whether this node has served its clients meanwhile, so that only the pings are blocked.
     are_pings_blocked: bool,
@@ -146,7 +146,8 @@ impl PathComparison {
         }
         self.probes = self.probes.wrapping_add(1);
         self.are_pings_blocked |= found.handshakes.has_accepted && self.lacks_echo_since.is_some();
-        let has_echo = self.last_ping.is_some_and(|it| it.1 == PingResult::Echo);
+        let good = self.lacks_echo_since.map_or(PingResult::NearEcho, |_| PingResult::Echo);
+        let has_echo = self.last_ping.is_some_and(|it| it.1 >= good);
         self.are_pings_blocked &= !has_echo && found.handshakes.lost == 0;
     }
 
@@ -163,6 +164,7 @@ impl PathComparison {
             PathFinding { stranded_client: client @ Some(_), .. } => (ClientRoutes::Asks, client),
             _ if lost_client.is_some() => (ClientRoutes::Asks, lost_client),
             _ if ping == Some(PingResult::Echo) => (ClientRoutes::Echoes, self.client),
+            _ if ping == Some(PingResult::NearEcho) => (ClientRoutes::Nears, self.client),
             _ if ping == Some(PingResult::Bounced) => (ClientRoutes::Bounces, self.client),
             _ => (ClientRoutes::All, self.client),
         };
@@ -206,11 +208,13 @@ impl PathComparison {
     pub(super) fn compare(&mut self, now: Instant, own: ClientReach, others: &[ClientReach]) {
         let client_of = |routes| others.iter().find(|it| it.paths.routes == routes)?.paths.client;
         let echoing = client_of(ClientRoutes::Echoes);
-        let unbounced = echoing.or(client_of(ClientRoutes::All));
+        let nearing = echoing.or(client_of(ClientRoutes::Nears));
+        let unbounced = nearing.or(client_of(ClientRoutes::All));
         self.named =
             client_of(ClientRoutes::Some).or(unbounced).or(client_of(ClientRoutes::Bounces));
         let better = match own.paths.routes {
-            ClientRoutes::All => echoing,
+            ClientRoutes::Nears => echoing,
+            ClientRoutes::All => nearing,
             // This node does not get better because the other gets worse.
             ClientRoutes::Bounces if self.has_lasted(self.lacks_echo_since) => self.named,
             ClientRoutes::Bounces => unbounced,
@@ -331,6 +335,9 @@ mod tests {
         assert_eq!(problem_after(ClientRoutes::All, Silent, false), None);
         assert_eq!(problem_after(ClientRoutes::Echoes, Silent, false), Some(PathDeficit::Echo));
         assert_eq!(problem_after(ClientRoutes::Echoes, Echo, false), None);
+        assert_eq!(problem_after(ClientRoutes::Nears, Silent, false), Some(PathDeficit::Echo));
+        assert_eq!(problem_after(ClientRoutes::Nears, NearEcho, false), None);
+        assert_eq!(problem_after(ClientRoutes::Echoes, NearEcho, false), Some(PathDeficit::Echo));
         assert_eq!(problem_after(ClientRoutes::Echoes, Silent, true), None);
         assert_eq!(problem_after(ClientRoutes::Echoes, Silent, false), None);
     }

@@ -161,6 +161,8 @@ pub enum ClientRoutes {
     Echoes,
     /// It has a route to both, but a router bounces its pings to the client that it names.
     Bounces,
+    /// It reaches both, and its pings get an echo from the network of the client that it names.
+    Nears,
 }
 
 impl ClientPaths {

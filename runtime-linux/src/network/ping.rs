@@ -41,14 +41,16 @@ pub fn any_answers(targets: &[IpAddr], limit: Duration) -> bool {
     await_echo(&probes, limit)
 }
 
-/// Pings one host, and also notices a router's error. That needs a raw socket.
-pub fn trace(target: Ipv4Addr, limit: Duration) -> PingResult {
-    let Ok(probe) = EchoTarget::open_as(target.into(), SocketType::RAW) else {
-        return PingResult::Silent;
-    };
+/// Pings one host and some that are `near` it, and also notices a router's error. That needs raw
+/// sockets.
+pub fn trace(target: Ipv4Addr, near: &[Ipv4Addr], limit: Duration) -> PingResult {
+    let open = |host: &Ipv4Addr| EchoTarget::open_as((*host).into(), SocketType::RAW).ok();
+    let Some(probe) = open(&target) else { return PingResult::Silent };
+    let near = Vec::from_iter(near.iter().filter_map(open).filter(|it| it.send_echo(0).is_ok()));
     match await_echo(std::slice::from_ref(&probe), limit) {
         true => PingResult::Echo,
         false if probe.has_bounced.get() => PingResult::Bounced,
+        false if near.iter().any(EchoTarget::answered) => PingResult::NearEcho,
         false => PingResult::Silent,
     }
 }

@@ -215,6 +215,8 @@ impl DirectEngine<'_> {
             is_overloaded: false,
             settings: paths.wants_settings.then_some(self.has_firewall(host).into()),
             ping: match paths.pinged == Some(first) && is_connected {
+                // With every other seed, the client ignores pings, and only its router replies.
+                true if self.seed.is_multiple_of(2) => PingResult::NearEcho,
                 true => PingResult::Echo,
                 false => PingResult::Silent,
             },

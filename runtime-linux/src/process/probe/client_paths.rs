@@ -206,6 +206,15 @@ fn gateway_to(
     Ok(hop.filter(|it| it.0 == end.nic.index && it.1 != client).map(|it| it.1))
 }
 
+/// Returns the usual addresses of the router in a routed client's network. It answers pings even if
+/// the client's firewall drops them. The public networks of strangers are left alone.
+fn routers_near(end: OwnEnd<'_>, client: Ipv4Addr) -> Vec<Ipv4Addr> {
+    let ([a, b, c, _], is_routed) = (client.octets(), |it: Ipv4Addr| !(end.is_other)(&it.into()));
+    let usual = [1, 254].map(|last| Ipv4Addr::new(a, b, c, last)).into_iter();
+    let usual = usual.filter(|it| ![client, end.ip].contains(it) && is_routed(*it));
+    usual.filter(|_| client.is_private() && is_routed(client)).collect()
+}
+
 /// Returns how many connections this network namespace has dropped at listening sockets.
 fn listen_drops() -> Option<u64> {
     let text = std::fs::read_to_string("/proc/thread-self/net/netstat").ok()?;
@@ -301,7 +310,9 @@ impl ProbedPaths {
             settings: paths.wants_settings.then(|| network_settings(netlink)).transpose()?,
             gateway,
             ping: (paths.pinged.filter(|_| !repliers.lacks_partner))
-                .map_or(PingResult::Silent, |it| ping::trace(it, REPLY_LIMIT * 2)),
+                .map_or(PingResult::Silent, |it| {
+                    ping::trace(it, &routers_near(end, it), REPLY_LIMIT * 2)
+                }),
         })
     }
 
@@ -546,15 +557,17 @@ mod tests {
     }
 
     #[test]
-    fn a_ping_that_a_router_bounces_differs_from_one_that_is_ignored() {
+    fn a_ping_that_a_router_bounces_or_answers_differs_from_one_that_is_lost() {
         need::root();
         need::programs(&["ip", "nsenter", "nft"]);
         namespace::on_own_thread(|| {
             namespace::unshare(UnshareFlags::NEWNET).expect("root may create a network");
             let (other, _listener) = make_other();
+            in_other(&other, || shell("ip addr add 10.2.0.254/32 dev far"));
             for (verdict, ping) in [
+                ("ip daddr 10.2.0.5 drop", PingResult::NearEcho),
                 ("drop", PingResult::Silent),
-                ("reject with icmp type net-unreachable", PingResult::Bounced),
+                ("ip daddr 10.2.0.5 reject with icmp type net-unreachable", PingResult::Bounced),
             ] {
                 let rules = format!(
                     "nft 'add table t; add chain t c {{ type filter hook input priority 0; }};
