@@ -48,6 +48,7 @@ pub struct OverwrittenBlocks {
     /// The regions with archived blocks. A later difference there comes from the application.
     regions: HashSet<(Location, u64)>,
     bytes: u64,
+    syncs: u32,
     is_unsynced: bool,
     has_ended: bool,
 }
@@ -65,8 +66,7 @@ impl OverwrittenBlocks {
         (file, region): (&Location, u64),
         blocks: impl Iterator<Item = io::Result<(u64, Vec<u8>)>>,
     ) {
-        let key = (file.clone(), region);
-        if self.has_ended || self.regions.contains(&key) {
+        if self.has_ended || self.has_kept(file, region) {
             return;
         }
         let mut members = Vec::new();
@@ -77,15 +77,32 @@ impl OverwrittenBlocks {
             add_member(&mut members, &name, self.stamp, &block);
         }
         if !members.is_empty() {
-            self.regions.insert(key);
+            self.regions.insert((file.clone(), region));
             let appended = self.append(folder, &members);
             self.end_after(folder, appended);
         }
     }
 
-    /// Returns in how many regions blocks were archived, or `None` if no more are taken.
-    pub fn regions(&self) -> Option<usize> {
-        (!self.has_ended).then_some(self.regions.len())
+    pub const fn has_ended(&self) -> bool {
+        self.has_ended
+    }
+
+    pub fn has_kept(&self, file: &Location, region: u64) -> bool {
+        self.regions.contains(&(file.clone(), region))
+    }
+
+    /// Returns how many more bytes this resync may archive.
+    pub fn room(&self, folder: &dyn ArchiveFolder) -> u64 {
+        limit_for(folder.free_bytes()).saturating_sub(self.bytes)
+    }
+
+    /// Like [`sync`](Self::sync), but ends the archive after `syncs_max` syncs.
+    pub fn sync_at_most(&mut self, folder: &dyn ArchiveFolder, syncs_max: u32) {
+        self.syncs += u32::from(self.is_unsynced);
+        self.sync(folder);
+        if self.syncs >= syncs_max && !self.has_ended {
+            self.end_after(folder, Err(io::Error::other("they would delay the resync too much")));
+        }
     }
 
     pub fn sync(&mut self, folder: &dyn ArchiveFolder) {
@@ -96,7 +113,7 @@ impl OverwrittenBlocks {
 
     fn append(&mut self, folder: &dyn ArchiveFolder, members: &[u8]) -> io::Result<()> {
         let (free, len) = (folder.free_bytes(), members.len() as u64);
-        let limit = ARCHIVE_BYTES_MAX.min(free / ROOM_DIVISOR);
+        let limit = limit_for(free);
         if free < FREE_BYTES_MIN || self.bytes + len > limit {
             return Err(io::Error::other("they would take too much space"));
         }
@@ -121,6 +138,10 @@ impl OverwrittenBlocks {
             self.has_ended = true;
         }
     }
+}
+
+fn limit_for(free_bytes: u64) -> u64 {
+    ARCHIVE_BYTES_MAX.min(free_bytes / ROOM_DIVISOR)
 }
 
 fn add_member(archive: &mut Vec<u8>, name: &[u8], modified: u64, content: &[u8]) {

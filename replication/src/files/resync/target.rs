@@ -262,9 +262,8 @@ impl ResyncTarget {
     ) -> io::Result<StepAnswer> {
         let Some(dir) = found(places.directory(directory))? else { return Ok(StepAnswer::Absent) };
         let names = Vec::from_iter(entries.iter().map(|entry| &entry.name[..]));
-        for place in self.unlisted((directory, &*dir), after, ends, &names)? {
-            self.discard(places, dirty, &place)?;
-        }
+        let unlisted = self.unlisted((directory, &*dir), after, ends, &names)?;
+        self.discard_all(places, dirty, &unlisted)?;
         let places_of = entries.iter().map(|entry| (directory.join(&entry.name), entry)).zip(0..);
         let is_due = |((place, entry), _): &((Location, &ListedEntry), u32)| {
             let is_left = self.is_exact && is_shared(&entry.kind);
@@ -466,6 +465,19 @@ impl ResyncTarget {
         Ok(())
     }
 
+    /// Works like [`discard`](Self::discard), but syncs the archive only once.
+    fn discard_all(
+        &mut self,
+        places: &mut ReplicatedDirectories,
+        dirty: &mut DirtySet,
+        entries: &[Location],
+    ) -> io::Result<()> {
+        if self.quarantine.is_none() {
+            entries.iter().for_each(|place| self.keep_removed(places, place));
+        }
+        entries.iter().try_for_each(|place| self.discard(places, dirty, place))
+    }
+
     /// Removes an entry that the source does not have. A directory that holds excluded files is not
     /// removed, and is marked as dirty instead.
     fn discard(
@@ -492,6 +504,7 @@ impl ResyncTarget {
             quarantine.before_removal(places, place)?;
         }
         self.keep_removed(places, place);
+        self.sync_removed(places, place);
         let (dir, name) = places.parent(place)?;
         places.forget_parents();
         removal::remove(places, &*dir, name, place)

@@ -9,17 +9,18 @@ use havre_core::replication::record::{Location, RenameMode};
 use super::ResyncTarget;
 use crate::{
     files::{directories::ReplicatedDirectories, housekeeping, links, resync::scan::open_file},
-    fs::{FileHandle, Handle, InodeKind, OpenFor, found},
+    fs::{FileHandle, Handle, InodeKind, InodeStatus, OpenFor, found},
     overwritten::{ArchiveFolder, EARLIER, LATEST},
 };
 
 /// The folder in the housekeeping folder that holds the archives.
 pub const OVERWRITTEN: &[u8] = b"overwritten";
 
-/// Of a removed range, only so much from its start is archived, because a log goes on there.
-const REMOVED_BYTES_MAX: u64 = 16 << 20;
-/// One resync archives at most so many removed ranges, because each needs a sync.
-const REMOVED_RANGES_MAX: usize = 1024;
+/// Removed data are archived in members of this size.
+const MEMBER_BYTES: u64 = 4 << 20;
+const SHARE_BYTES_MIN: u64 = 64 << 10;
+/// A resync syncs the archive of removed data at most so often. One sync covers a whole listing.
+const SYNCS_MAX: u32 = 1024;
 
 #[derive(Clone, Copy)]
 enum ArchiveKind {
@@ -110,55 +111,81 @@ impl ResyncTarget {
         Ok(())
     }
 
-    /// Durably archives the files at and below `place`, before they are removed. A file that cannot
-    /// be read is no intact version.
-    pub(super) fn keep_removed(&mut self, places: &mut ReplicatedDirectories, place: &Location) {
-        if !self.takes_removed() {
+    /// Archives the files at and below `place`. Call [`sync_removed`](Self::sync_removed) before
+    /// they are removed. A file that cannot be read is no intact version.
+    pub(super) fn keep_removed(&mut self, places: &ReplicatedDirectories, place: &Location) {
+        if self.removed.has_ended() || places.excludes(place) {
             return;
         }
         let Ok(Some(own)) = places.status(place) else { return };
-        let mut keep = |file: Location, kind| {
-            if kind == InodeKind::File {
-                self.keep_range(places, &file, 0..u64::MAX);
+        let mut keep = |file: Location, own: InodeStatus| {
+            let is_compared =
+                own.size <= places.geometry().block_bytes && self.overwritten.has_kept(&file, 0);
+            if own.kind == InodeKind::File && !is_compared {
+                let _ = self.keep_range(places, &file, 0..own.size);
             }
-            self.takes_removed()
+            !self.removed.has_ended()
         };
         if own.kind == InodeKind::Directory {
-            let _ = links::walk(places, place, &mut |file, status| keep(file, status.kind));
+            let _ = links::walk(places, place, &mut keep);
         } else {
-            keep(place.clone(), own.kind);
+            keep(place.clone(), own);
         }
     }
 
-    /// Durably archives a range of a file, before it is cut off or becomes a hole.
-    pub(super) fn keep_range(
+    /// Durably archives ranges of a file, before they are cut off or become holes.
+    pub(super) fn keep_cuts(
+        &mut self,
+        places: &ReplicatedDirectories,
+        file: &Location,
+        ranges: impl IntoIterator<Item = Range<u64>>,
+    ) {
+        let _ = ranges.into_iter().try_for_each(|range| self.keep_range(places, file, range));
+        self.sync_removed(places, file);
+    }
+
+    /// A range gets at most half of the room that is left, so that a large file which the
+    /// application has deleted does not displace all later ones. A log goes on at its start.
+    fn keep_range(
         &mut self,
         places: &ReplicatedDirectories,
         file: &Location,
         range: Range<u64>,
-    ) {
-        if !self.takes_removed() {
-            return;
+    ) -> io::Result<()> {
+        if range.is_empty() || self.rewriting || self.removed.has_ended() {
+            return Ok(());
         }
-        let (Ok(root), Ok(Some((open, own)))) = (places.root(file.root), open_file(places, file))
-        else {
-            return;
-        };
-        let read = || {
-            let start = open.next_data(range.start)?.unwrap_or(own.size);
-            let len = range.end.min(own.size).saturating_sub(start).min(REMOVED_BYTES_MAX);
-            let mut bytes = vec![0; len as usize];
-            let len = open.read_at(&mut bytes, start)?;
-            bytes.truncate(len);
-            Ok((start, bytes))
-        };
-        let folder = DirectoryArchives(&**root, ArchiveKind::Removed);
-        self.removed.keep(&folder, (file, range.start), std::iter::once_with(read));
-        self.removed.sync(&folder);
+        let Some((open, _)) = open_file(places, file)? else { return Ok(()) };
+        let start = open.next_data(range.start)?.unwrap_or(range.end);
+        if self.removed.has_kept(file, start) {
+            return Ok(());
+        }
+        let folder = DirectoryArchives(&**places.root(file.root)?, ArchiveKind::Removed);
+        let share = (self.removed.room(&folder) / 2).max(SHARE_BYTES_MIN);
+        let end = range.end.min(start.saturating_add(share));
+        for offset in (start..end).step_by(MEMBER_BYTES as usize) {
+            if open.next_data(offset)?.is_none_or(|data| data >= offset + MEMBER_BYTES) {
+                continue;
+            }
+            let read = || {
+                let mut bytes = vec![0; MEMBER_BYTES.min(end - offset) as usize];
+                let len = open.read_at(&mut bytes, offset)?;
+                bytes.truncate(len);
+                Ok((offset, bytes))
+            };
+            self.removed.keep(&folder, (file, offset), std::iter::once_with(read));
+        }
+        if end < range.end && self.removed.has_kept(file, start) {
+            let path = String::from_utf8_lossy(&file.path);
+            tracing::info!("the removed data of {path:?} are archived only up to the offset {end}");
+        }
+        Ok(())
     }
 
-    fn takes_removed(&self) -> bool {
-        !self.rewriting && self.removed.regions().is_some_and(|it| it < REMOVED_RANGES_MAX)
+    pub(super) fn sync_removed(&mut self, places: &ReplicatedDirectories, place: &Location) {
+        if let Ok(root) = places.root(place.root) {
+            self.removed.sync_at_most(&DirectoryArchives(&**root, ArchiveKind::Removed), SYNCS_MAX);
+        }
     }
 
     /// Makes the blocks durable that a step about `place` has archived.

@@ -60,9 +60,8 @@ impl ResyncTarget {
     ) -> io::Result<StepAnswer> {
         let Some(dir) = found(places.directory(directory))? else { return Ok(StepAnswer::Absent) };
         let names = Vec::from_iter(entries.iter().map(|entry| &entry.name[..]));
-        for place in self.unlisted((directory, &*dir), after, ends, &names)? {
-            self.discard(places, dirty, &place)?;
-        }
+        let unlisted = self.unlisted((directory, &*dir), after, ends, &names)?;
+        self.discard_all(places, dirty, &unlisted)?;
         let mut wants = Vec::new();
         for (OutlinedEntry { name, kind }, index) in entries.iter().zip(0..) {
             let mut own = found(dir.status(name))?;
@@ -177,10 +176,8 @@ impl ResyncTarget {
             return Ok(());
         }
         let xattrs = file.xattrs(ITSELF)?;
-        let cut = (own.size > footprint.size).then_some(footprint.size..own.size);
-        for range in filled.iter().cloned().chain(cut) {
-            self.keep_range(places, place, range);
-        }
+        let holes = filled.iter().map(|hole| hole.start..hole.end.min(own.size));
+        self.keep_cuts(places, place, holes.chain(Some(footprint.size..own.size)));
         self.patched.note(place, &*file, own.allocated.saturating_sub(footprint.allocated))?;
         // Splitting an extent can need a block. Pruning others may free one for the comparison.
         if is_long {

@@ -194,7 +194,7 @@ impl ResyncTarget {
         let status = self.file(places, file)?.status(ITSELF)?;
         if status.size != size {
             if status.size > size && !self.is_protected(places, file)? {
-                self.keep_range(places, file, size..status.size);
+                self.keep_cuts(places, file, Some(size..status.size));
             }
             self.keep_copy(places, file)?;
             self.note_replaced(places, file, size, status.size.saturating_sub(size))?;

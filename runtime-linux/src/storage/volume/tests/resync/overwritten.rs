@@ -88,6 +88,25 @@ fn what_the_source_has_lost_is_archived_before_it_is_removed_or_cut_off() {
 }
 
 #[test]
+fn neither_many_nor_large_deletions_displace_a_lost_file_or_a_part_of_it() {
+    need::programs(&["tar"]);
+    let (mut it, intact) = (Pair::new(), pattern(21 << 20, 1));
+    for number in 0..1_100 {
+        fs::write(it.target(&format!("deleted-{number}")), "old").expect("write");
+    }
+    fs::write(it.target("huge"), "old").expect("write");
+    let huge = fs::File::options().write(true).open(it.target("huge")).expect("open");
+    huge.set_len(1 << 40).expect("set_len");
+    fs::write(it.target("lost"), &intact).expect("write");
+    it.copy(&everything());
+    it.assert_equal();
+
+    let (folder, _) = unpack(&it, REMOVED);
+    let member = |at| fs::read(folder.path().join(format!("0/lost/{at}"))).unwrap_or_default();
+    assert!((0..intact.len()).step_by(4 << 20).flat_map(member).eq(intact));
+}
+
+#[test]
 fn a_member_that_a_power_cut_has_torn_does_not_hide_later_ones() {
     need::programs(&["tar"]);
     let mut it = Pair::new();
