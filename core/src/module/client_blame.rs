@@ -20,6 +20,8 @@ const LASTING: Duration = Duration::from_secs(10);
 const FIRST_PAUSE: Duration = Duration::from_secs(20);
 /// Without a sign of a change, the node may be tried again after this pause.
 const PAUSE_MAX: Duration = Duration::from_mins(10);
+/// The longest pause while the nodes share a fault that spares some clients.
+const SHARED_PAUSE_MAX: Duration = Duration::from_hours(24);
 /// The pauses begin anew after this much time without a failure.
 const MEMORY: Duration = Duration::from_hours(1);
 /// If the cause is shared, the node that has taken over fails within this time.
@@ -90,6 +92,8 @@ pub(super) struct ClientBlame {
     spell: Option<FailingSpell>,
     /// How many spells a sign of a change has ended, and when the last one did.
     pardons: Option<(u32, Instant)>,
+    /// When all nodes have first and last been bad at once, without a gap of [`MEMORY`].
+    shared: Option<(Instant, Instant)>,
 }
 
 impl ClientBlame {
@@ -129,6 +133,10 @@ impl ClientBlame {
     /// Learns how many ports the knocks find open here, and whether all other nodes have none.
     pub(super) fn hear(&mut self, now: Instant, open_ports: u8, are_others_bad: bool) {
         let Some(spell) = &mut self.spell else { return };
+        if are_others_bad {
+            let earlier = self.shared.filter(|(_, last)| now < *last + MEMORY);
+            self.shared = Some((earlier.map_or(now, |it| it.0), now));
+        }
         if spell.open_ports.replace(open_ports).is_some_and(|before| open_ports > before) {
             // A knock may get lost, and says little about the way beyond the gateway.
             match spell.lost_client {
@@ -176,9 +184,13 @@ impl ClientBlame {
 
     /// Returns whether the node must not be tried yet. Trying it would interrupt the clients that
     /// another node serves, and is in vain if the nodes share a fault that spares those clients.
+    /// A repair may leave no sign, so the pause then only grows with the age of that fault.
     pub(super) fn bars_node(&self, now: Instant, are_others_bad: bool) -> bool {
-        self.lasting()
-            .is_some_and(|it| now < it.last + PAUSE_MAX || it.is_partial() && are_others_bad)
+        self.lasting().is_some_and(|it| {
+            let shared = self.shared.filter(|_| it.is_partial() && are_others_bad);
+            let age = shared.map_or(Duration::ZERO, |(first, _)| it.last.since(first));
+            now < it.last + age.clamp(PAUSE_MAX, SHARED_PAUSE_MAX)
+        })
     }
 }
 
@@ -268,13 +280,22 @@ mod tests {
     }
 
     #[test]
+    fn a_node_is_tried_ever_more_seldom_while_both_lose_only_some_clients() {
+        let mut node = BlamedNode { are_others_bad: true, ..Default::default() };
+        for pause in [600, 640, 1_300, 2_620] {
+            assert!(node.run(20, losing(2, 2, true)) && node.run(pause - 4, idle(0)), "{pause}");
+            assert!(!node.run(4, idle(0)), "{pause}");
+        }
+    }
+
+    #[test]
     fn a_shared_loss_bars_the_node_until_the_other_one_recovers() {
-        for (is_partial, seconds) in [(false, 500), (true, 5_000)] {
+        for is_partial in [false, true] {
             let mut node = BlamedNode::default();
             assert!(node.run(20, losing(2, 2, is_partial)) && node.run(30, idle(0)));
             assert_eq!(node.blame.serves_nobody(), !is_partial);
             node.are_others_bad = true;
-            assert!(node.run(seconds, idle(0)));
+            assert!(node.run(500, idle(0)));
             node.are_others_bad = false;
             assert!(!node.run(2, idle(0)) && node.blame.cause().is_none());
         }

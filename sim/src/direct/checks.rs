@@ -208,7 +208,8 @@ impl DirectEngine<'_> {
                 former: 1,
                 refused: usize::from(is_asked && !is_connected),
                 is_refusing: is_asked && !is_connected,
-                serves_others: false,
+                // With every third seed, a neighbour of the nodes keeps its connection.
+                serves_others: is_lost && self.seed.is_multiple_of(3),
                 lost: is_lost.into(),
                 lost_client: is_lost.then_some(first),
             },
