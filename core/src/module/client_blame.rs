@@ -59,6 +59,8 @@ struct FailingSpell {
     /// A client whom the replies have not reached, and what has then become of a ping.
     lost_client: Option<Ipv4Addr>,
     first_ping: Option<PingResult>,
+    /// Whether the latest ping has reached that client's network.
+    has_path: bool,
     /// When other clients were last served.
     served_at: Option<Instant>,
     /// How many ports the knocks have found open.
@@ -75,6 +77,7 @@ impl FailingSpell {
             probes: 0,
             lost_client: None,
             first_ping: None,
+            has_path: false,
             served_at: None,
             open_ports: None,
             settings: None,
@@ -110,9 +113,10 @@ impl ClientBlame {
             self.spell = None;
         }
         let has_changed = self.spell.as_mut().is_some_and(|it| {
+            it.has_path = it.lost_client.is_some() && found.ping >= PingResult::NearEcho;
             let is_back = it.lost_client.is_some()
                 && found.ping > *it.first_ping.get_or_insert(found.ping)
-                && found.ping >= PingResult::NearEcho;
+                && it.has_path;
             let differs = |settings| *it.settings.get_or_insert(settings) != settings;
             found.settings.is_some_and(differs) || is_back
         });
@@ -146,12 +150,13 @@ impl ClientBlame {
         } else if now < spell.last + if spell.is_partial() { PAUSE_MAX } else { SPREADING } {
             let has_recovered = spell.were_others_bad && !are_others_bad;
             spell.were_others_bad |= are_others_bad;
-            if has_recovered && spell.lost_client.is_some() {
+            // Each node may have had a fault of its own, so this one must show a path too.
+            if has_recovered && spell.has_path {
                 self.pardon_after_pause(now);
             }
         } else if are_others_bad != spell.were_others_bad
             // The others have a new fault, or a shared one beyond the gateway has ended.
-            && (are_others_bad || spell.lost_client.is_some())
+            && (are_others_bad || spell.has_path)
         {
             self.pardon_after_pause(now);
         }
@@ -289,15 +294,20 @@ mod tests {
     }
 
     #[test]
-    fn a_shared_loss_bars_the_node_until_the_other_one_recovers() {
+    fn a_shared_loss_is_blamed_until_the_other_node_recovers_and_a_ping_gets_through() {
+        let echoing = PathFinding { ping: PingResult::Echo, ..idle(0) };
         for is_partial in [false, true] {
             let mut node = BlamedNode::default();
-            assert!(node.run(20, losing(2, 2, is_partial)) && node.run(30, idle(0)));
+            assert!(
+                node.run(20, PathFinding { ping: PingResult::Echo, ..losing(2, 2, is_partial) })
+            );
+            assert!(node.run(30, echoing));
             assert_eq!(node.blame.serves_nobody(), !is_partial);
             node.are_others_bad = true;
             assert!(node.run(500, idle(0)));
             node.are_others_bad = false;
-            assert!(!node.run(2, idle(0)) && node.blame.cause().is_none());
+            assert!(node.run(2, idle(0)) && node.blame.cause().is_some());
+            assert!(!node.run(2, echoing) && node.blame.cause().is_none());
         }
     }
 }
