@@ -207,12 +207,16 @@ fn gateway_to(
 }
 
 /// Returns the usual addresses of the router in a routed client's network. It answers pings even if
-/// the client's firewall drops them. The public networks of strangers are left alone.
+/// the client's firewall drops them. Public networks are left alone.
 fn routers_near(end: OwnEnd<'_>, client: Ipv4Addr) -> Vec<Ipv4Addr> {
     let ([a, b, c, _], is_routed) = (client.octets(), |it: Ipv4Addr| !(end.is_other)(&it.into()));
     let usual = [1, 254].map(|last| Ipv4Addr::new(a, b, c, last)).into_iter();
     let usual = usual.filter(|it| ![client, end.ip].contains(it) && is_routed(*it));
     usual.filter(|_| client.is_private() && is_routed(client)).collect()
+}
+
+fn ping_client(end: OwnEnd<'_>, client: Ipv4Addr) -> PingResult {
+    ping::trace(client, &routers_near(end, client), REPLY_LIMIT * 2)
 }
 
 /// Returns how many connections this network namespace has dropped at listening sockets.
@@ -299,6 +303,7 @@ impl ProbedPaths {
                 knock = Some(PortKnock { node, open: count_open(end, (ip, mac), &ports)? });
             }
         }
+        let pinged = paths.pinged.filter(|_| !repliers.lacks_partner);
         Ok(PathFinding {
             client,
             lacks_named_client,
@@ -309,10 +314,7 @@ impl ProbedPaths {
             is_overloaded: self.is_overloaded(),
             settings: paths.wants_settings.then(|| network_settings(netlink)).transpose()?,
             gateway,
-            ping: (paths.pinged.filter(|_| !repliers.lacks_partner))
-                .map_or(PingResult::Silent, |it| {
-                    ping::trace(it, &routers_near(end, it), REPLY_LIMIT * 2)
-                }),
+            ping: pinged.map_or(PingResult::Silent, |it| ping_client(end, it)),
         })
     }
 
