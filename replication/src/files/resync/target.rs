@@ -2,7 +2,7 @@
 //! replies with the parts that it needs.
 
 use std::{
-    collections::HashSet,
+    collections::{BTreeMap, HashSet},
     io::{self, ErrorKind},
     ops::Range,
 };
@@ -32,6 +32,7 @@ mod linked;
 mod overwritten;
 mod patched;
 mod pruning;
+mod removed;
 mod writing;
 
 pub use self::overwritten::{OVERWRITTEN, delete_archives};
@@ -39,6 +40,7 @@ pub(in crate::files) use self::writing::set_attributes;
 use self::{
     linked::LinkGroups,
     patched::PatchedFiles,
+    removed::RemovedFiles,
     writing::{RewrittenFile, is_running},
 };
 
@@ -61,7 +63,9 @@ pub struct ResyncTarget {
     open: Option<RewrittenFile>,
     patched: PatchedFiles,
     overwritten: OverwrittenBlocks,
-    removed: OverwrittenBlocks,
+    cuts: OverwrittenBlocks,
+    /// The removed files of each replicated directory.
+    removed: BTreeMap<u8, RemovedFiles>,
     /// The file that is being compared, and how many bytes from its start were found to be equal.
     equal: Option<(Location, u64)>,
     /// The number of *displaced* directories. These held excluded files, and were quarantined
@@ -92,8 +96,8 @@ impl ResyncTarget {
     /// quarantined before they are changed. `stamp` is the current time in seconds since 1970.
     pub fn new(quarantine: Option<FileQuarantine>, stamp: u64, protocol: u16) -> Self {
         let is_exact = protocol >= STREAM_PROTOCOL_LINKS;
-        let [overwritten, removed] = [stamp; 2].map(OverwrittenBlocks::new);
-        Self { quarantine, is_exact, overwritten, removed, stamp, ..Self::default() }
+        let [overwritten, cuts] = [stamp; 2].map(OverwrittenBlocks::new);
+        Self { quarantine, is_exact, overwritten, cuts, stamp, ..Self::default() }
     }
 
     /// If `rewriting` is true, makes the target request all data instead of comparing it. This is
@@ -262,8 +266,9 @@ impl ResyncTarget {
     ) -> io::Result<StepAnswer> {
         let Some(dir) = found(places.directory(directory))? else { return Ok(StepAnswer::Absent) };
         let names = Vec::from_iter(entries.iter().map(|entry| &entry.name[..]));
-        let unlisted = self.unlisted((directory, &*dir), after, ends, &names)?;
-        self.discard_all(places, dirty, &unlisted)?;
+        for place in self.unlisted((directory, &*dir), after, ends, &names)? {
+            self.discard(places, dirty, &place)?;
+        }
         let places_of = entries.iter().map(|entry| (directory.join(&entry.name), entry)).zip(0..);
         let is_due = |((place, entry), _): &((Location, &ListedEntry), u32)| {
             let is_left = self.is_exact && is_shared(&entry.kind);
@@ -465,19 +470,6 @@ impl ResyncTarget {
         Ok(())
     }
 
-    /// Works like [`discard`](Self::discard), but syncs the archive only once.
-    fn discard_all(
-        &mut self,
-        places: &mut ReplicatedDirectories,
-        dirty: &mut DirtySet,
-        entries: &[Location],
-    ) -> io::Result<()> {
-        if self.quarantine.is_none() {
-            entries.iter().for_each(|place| self.keep_removed(places, place));
-        }
-        entries.iter().try_for_each(|place| self.discard(places, dirty, place))
-    }
-
     /// Removes an entry that the source does not have. A directory that holds excluded files is not
     /// removed, and is marked as dirty instead.
     fn discard(
@@ -504,7 +496,6 @@ impl ResyncTarget {
             quarantine.before_removal(places, place)?;
         }
         self.keep_removed(places, place);
-        self.sync_removed(places, place);
         let (dir, name) = places.parent(place)?;
         places.forget_parents();
         removal::remove(places, &*dir, name, place)

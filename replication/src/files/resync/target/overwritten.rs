@@ -1,6 +1,6 @@
 //! Keeps the [overwritten blocks](crate::overwritten) of a replicated directory in its housekeeping
-//! folder. What the source has removed gets separate archives, because the application's everyday
-//! deletions would displace the compared blocks.
+//! folder. What is cut off a file gets separate archives, because the application's everyday
+//! truncations would displace the compared blocks.
 
 use std::{io, ops::Range, path::PathBuf};
 
@@ -8,24 +8,24 @@ use havre_core::replication::record::{Location, RenameMode};
 
 use super::ResyncTarget;
 use crate::{
-    files::{directories::ReplicatedDirectories, housekeeping, links, resync::scan::open_file},
-    fs::{FileHandle, Handle, InodeKind, InodeStatus, OpenFor, found},
+    files::{directories::ReplicatedDirectories, housekeeping, resync::scan::open_file},
+    fs::{FileHandle, Handle, OpenFor, found},
     overwritten::{ArchiveFolder, EARLIER, LATEST},
 };
 
 /// The folder in the housekeeping folder that holds the archives.
 pub const OVERWRITTEN: &[u8] = b"overwritten";
 
-/// Removed data are archived in members of this size.
+/// Cuts are archived in members of this size.
 const MEMBER_BYTES: u64 = 4 << 20;
 const SHARE_BYTES_MIN: u64 = 64 << 10;
-/// A resync syncs the archive of removed data at most so often. One sync covers a whole listing.
+/// A resync syncs the archive of cuts at most so often, which is once for each file.
 const SYNCS_MAX: u32 = 1024;
 
 #[derive(Clone, Copy)]
 enum ArchiveKind {
     Compared,
-    Removed,
+    Cut,
 }
 
 struct DirectoryArchives<'a>(&'a dyn FileHandle, ArchiveKind);
@@ -34,7 +34,7 @@ impl DirectoryArchives<'_> {
     fn name(&self, age: &str) -> Vec<u8> {
         match self.1 {
             ArchiveKind::Compared => age.into(),
-            ArchiveKind::Removed => format!("removed-{age}").into(),
+            ArchiveKind::Cut => format!("cut-{age}").into(),
         }
     }
 
@@ -111,28 +111,6 @@ impl ResyncTarget {
         Ok(())
     }
 
-    /// Archives the files at and below `place`. Call [`sync_removed`](Self::sync_removed) before
-    /// they are removed. A file that cannot be read is no intact version.
-    pub(super) fn keep_removed(&mut self, places: &ReplicatedDirectories, place: &Location) {
-        if self.removed.has_ended() || places.excludes(place) {
-            return;
-        }
-        let Ok(Some(own)) = places.status(place) else { return };
-        let mut keep = |file: Location, own: InodeStatus| {
-            let is_compared =
-                own.size <= places.geometry().block_bytes && self.overwritten.has_kept(&file, 0);
-            if own.kind == InodeKind::File && !is_compared {
-                let _ = self.keep_range(places, &file, 0..own.size);
-            }
-            !self.removed.has_ended()
-        };
-        if own.kind == InodeKind::Directory {
-            let _ = links::walk(places, place, &mut keep);
-        } else {
-            keep(place.clone(), own);
-        }
-    }
-
     /// Durably archives ranges of a file, before they are cut off or become holes.
     pub(super) fn keep_cuts(
         &mut self,
@@ -141,27 +119,29 @@ impl ResyncTarget {
         ranges: impl IntoIterator<Item = Range<u64>>,
     ) {
         let _ = ranges.into_iter().try_for_each(|range| self.keep_range(places, file, range));
-        self.sync_removed(places, file);
+        if let Ok(root) = places.root(file.root) {
+            self.cuts.sync_at_most(&DirectoryArchives(&**root, ArchiveKind::Cut), SYNCS_MAX);
+        }
     }
 
     /// A range gets at most half of the room that is left, so that a large file which the
-    /// application has deleted does not displace all later ones. A log goes on at its start.
+    /// application has emptied does not displace all later ones. A log goes on at its start.
     fn keep_range(
         &mut self,
         places: &ReplicatedDirectories,
         file: &Location,
         range: Range<u64>,
     ) -> io::Result<()> {
-        if range.is_empty() || self.rewriting || self.removed.has_ended() {
+        if range.is_empty() || self.rewriting || self.cuts.has_ended() {
             return Ok(());
         }
         let Some((open, _)) = open_file(places, file)? else { return Ok(()) };
         let start = open.next_data(range.start)?.unwrap_or(range.end);
-        if self.removed.has_kept(file, start) {
+        if self.cuts.has_kept(file, start) {
             return Ok(());
         }
-        let folder = DirectoryArchives(&**places.root(file.root)?, ArchiveKind::Removed);
-        let share = (self.removed.room(&folder) / 2).max(SHARE_BYTES_MIN);
+        let folder = DirectoryArchives(&**places.root(file.root)?, ArchiveKind::Cut);
+        let share = (self.cuts.room(&folder) / 2).max(SHARE_BYTES_MIN);
         let end = range.end.min(start.saturating_add(share));
         for offset in (start..end).step_by(MEMBER_BYTES as usize) {
             if open.next_data(offset)?.is_none_or(|data| data >= offset + MEMBER_BYTES) {
@@ -173,19 +153,13 @@ impl ResyncTarget {
                 bytes.truncate(len);
                 Ok((offset, bytes))
             };
-            self.removed.keep(&folder, (file, offset), std::iter::once_with(read));
+            self.cuts.keep(&folder, (file, offset), std::iter::once_with(read));
         }
-        if end < range.end && self.removed.has_kept(file, start) {
+        if end < range.end && self.cuts.has_kept(file, start) {
             let path = String::from_utf8_lossy(&file.path);
-            tracing::info!("the removed data of {path:?} are archived only up to the offset {end}");
+            tracing::info!("what is cut off {path:?} is archived only up to the offset {end}");
         }
         Ok(())
-    }
-
-    pub(super) fn sync_removed(&mut self, places: &ReplicatedDirectories, place: &Location) {
-        if let Ok(root) = places.root(place.root) {
-            self.removed.sync_at_most(&DirectoryArchives(&**root, ArchiveKind::Removed), SYNCS_MAX);
-        }
     }
 
     /// Makes the blocks durable that a step about `place` has archived.
@@ -198,12 +172,18 @@ impl ResyncTarget {
 
 /// Deletes the archives of a replicated directory.
 pub fn delete_archives(directory: &dyn FileHandle) {
-    for kind in [ArchiveKind::Compared, ArchiveKind::Removed] {
+    let mut has_deleted = super::removed::delete_all(directory).unwrap_or(false);
+    for kind in [ArchiveKind::Compared, ArchiveKind::Cut] {
         let archives = DirectoryArchives(directory, kind);
         let Ok(folder) = archives.open() else { return };
         for age in [LATEST, EARLIER] {
             // An archive is usually missing.
-            let _ = folder.unlink(&archives.name(age));
+            has_deleted |= folder.unlink(&archives.name(age)).is_ok();
         }
+    }
+    if has_deleted {
+        tracing::warn!(
+            "the disk is nearly full, so the archives in .havre/overwritten are deleted"
+        );
     }
 }

@@ -60,8 +60,9 @@ impl ResyncTarget {
     ) -> io::Result<StepAnswer> {
         let Some(dir) = found(places.directory(directory))? else { return Ok(StepAnswer::Absent) };
         let names = Vec::from_iter(entries.iter().map(|entry| &entry.name[..]));
-        let unlisted = self.unlisted((directory, &*dir), after, ends, &names)?;
-        self.discard_all(places, dirty, &unlisted)?;
+        for place in self.unlisted((directory, &*dir), after, ends, &names)? {
+            self.discard(places, dirty, &place)?;
+        }
         let mut wants = Vec::new();
         for (OutlinedEntry { name, kind }, index) in entries.iter().zip(0..) {
             let mut own = found(dir.status(name))?;
@@ -150,7 +151,7 @@ impl ResyncTarget {
         Ok(())
     }
 
-    /// Truncates a file and punches its holes. Its attributes stay, because they may already be final.
+    /// Truncates a file and punches its holes. Its attributes stay, because they may be final.
     fn free_surplus(
         &mut self,
         places: &ReplicatedDirectories,

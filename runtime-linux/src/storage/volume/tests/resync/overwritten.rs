@@ -1,13 +1,17 @@
 //! Tests that damage on the source's disk does not destroy the target's intact blocks.
 
-use std::process::Command;
+use std::{collections::BTreeSet, process::Command};
 
 use havre_core::replication::item::{FileFootprint, ShrunkFile};
+use havre_replication::files::resync::delete_archives;
+use rustix::{mount, thread::UnshareFlags};
 
 use super::*;
+use crate::process::namespace;
 
 const ARCHIVE: &str = ".havre/overwritten/latest.tar";
-const REMOVED: &str = ".havre/overwritten/removed-latest.tar";
+const CUTS: &str = ".havre/overwritten/cut-latest.tar";
+const REMOVED: &str = ".havre/overwritten/removed";
 
 /// Returns the folder into which `tar` has unpacked the target's archive, and the members' names.
 fn unpack(pair: &Pair, archive: &str) -> (TempDir, Vec<String>) {
@@ -52,9 +56,10 @@ fn what_the_source_has_lost_is_archived_before_it_is_removed_or_cut_off() {
     for prunes in [false, true] {
         let mut it = Pair::new();
         fs::create_dir(it.target("folder")).expect("mkdir");
-        for name in ["lost", "folder/lost", "short", "hollow"] {
+        for name in ["lost", "folder/lost", "folder/first", "short", "hollow"] {
             fs::write(it.target(name), &intact).expect("write");
         }
+        fs::hard_link(it.target("folder/first"), it.target("folder/second")).expect("link");
         for (name, len) in [("short", half), ("hollow", intact.len())] {
             fs::write(it.source(name), &intact[..half]).expect("write");
             let file = fs::File::options().write(true).open(it.source(name)).expect("open");
@@ -76,11 +81,14 @@ fn what_the_source_has_lost_is_archived_before_it_is_removed_or_cut_off() {
         it.copy(&everything());
         it.assert_equal();
 
-        let (folder, _) = unpack(&it, REMOVED);
+        for name in ["0-lost", "0-folder%2Flost", "0-folder%2Fsecond"] {
+            let kept = fs::read(it.target(REMOVED).join(name));
+            assert!(kept.is_ok_and(|kept| kept == intact), "{name}");
+        }
+        let (folder, _) = unpack(&it, CUTS);
         // Without pruning, the comparison finds the hole.
         let hole = prunes.then_some(("hollow", half));
-        for (name, at) in [("lost", 0), ("folder/lost", 0), ("short", half)].into_iter().chain(hole)
-        {
+        for (name, at) in [("short", half)].into_iter().chain(hole) {
             let kept = fs::read(folder.path().join(format!("0/{name}/{at}")));
             assert!(kept.is_ok_and(|kept| kept == intact[at..]), "{name}");
         }
@@ -88,22 +96,41 @@ fn what_the_source_has_lost_is_archived_before_it_is_removed_or_cut_off() {
 }
 
 #[test]
-fn neither_many_nor_large_deletions_displace_a_lost_file_or_a_part_of_it() {
-    need::programs(&["tar"]);
-    let (mut it, intact) = (Pair::new(), pattern(21 << 20, 1));
-    for number in 0..1_100 {
-        fs::write(it.target(&format!("deleted-{number}")), "old").expect("write");
-    }
-    fs::write(it.target("huge"), "old").expect("write");
-    let huge = fs::File::options().write(true).open(it.target("huge")).expect("open");
-    huge.set_len(1 << 40).expect("set_len");
-    fs::write(it.target("lost"), &intact).expect("write");
-    it.copy(&everything());
-    it.assert_equal();
-
-    let (folder, _) = unpack(&it, REMOVED);
-    let member = |at| fs::read(folder.path().join(format!("0/lost/{at}"))).unwrap_or_default();
-    assert!((0..intact.len()).step_by(4 << 20).flat_map(member).eq(intact));
+fn removed_files_give_way_oldest_first_and_to_a_full_disk() {
+    need::root();
+    let top = tempdir().expect("tempdir");
+    namespace::on_own_thread(|| {
+        namespace::unshare(UnshareFlags::NEWNS).expect("root may unshare");
+        let private = mount::MountPropagationFlags::PRIVATE | mount::MountPropagationFlags::REC;
+        mount::mount_change("/", private).expect("private");
+        mount::mount("test", top.path(), "tmpfs", mount::MountFlags::empty(), c"size=88m")
+            .expect("mount");
+        let mut it = Pair::new();
+        it.link.places = places(top.path());
+        let kept = || {
+            let entries = fs::read_dir(top.path().join(REMOVED)).expect("the folder exists");
+            BTreeSet::from_iter(entries.flatten().map(|it| it.file_name().display().to_string()))
+        };
+        // An eighth of the disk holds two of these files.
+        for (stamp, names, expected) in [
+            (1, &["a"][..], &["1-a"][..]),
+            (2, &["b"], &["1-a", "2-b"]),
+            (3, &["c"], &["2-b", "3-c"]),
+            (4, &["d", "e", "f"], &["4-d", "4-e"]),
+        ] {
+            for name in names {
+                fs::write(top.path().join(name), vec![1; 4 << 20]).expect("write");
+            }
+            it.link.performer = ResyncTarget::new(None, stamp, STREAM_PROTOCOL);
+            it.copier =
+                ResyncSource::new(places(it.from.path()), it.changes.counter(), STREAM_PROTOCOL);
+            it.copy(&everything());
+            assert_eq!(Vec::from_iter(kept()), expected);
+            assert!(names.iter().all(|name| !top.path().join(name).exists()));
+        }
+        delete_archives(&*root_handle(top.path()).expect("open"));
+        assert!(kept().is_empty());
+    });
 }
 
 #[test]
