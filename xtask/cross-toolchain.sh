@@ -97,7 +97,7 @@ if ! [ -e "$made/done-$version" ]; then
         CARGO_TARGET_DIR="$work/target" \
         cargo build --quiet --release --target "$target" -Z build-std="$crates")
     rm -rf "$made" && mkdir -p "$made"
-    cp "$work/target/$target"/release/deps/*.rlib "$work/target/$target"/release/deps/*.rmeta "$made/"
+    find "$work/target/$target" \( -name '*-*.rlib' -o -name '*-*.rmeta' \) -exec cp -t "$made" {} +
     rm -f "$made"/libempty-*
     rm -rf "$work"
     touch "$made/done-$version"

@@ -14,7 +14,7 @@ jobs:
     timeout-minutes: 60
     # The tests need Debian's packages, namespaces, loop devices, and a /tmp that is not an overlay.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init --volume /dev:/dev --volume /tmp
     steps:
       - uses: actions/checkout@v4

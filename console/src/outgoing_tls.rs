@@ -16,13 +16,13 @@ mod proxy;
 use havre_runtime::system::tasks;
 use std::sync::Arc;
 
+use havre_runtime::network::transport::tls::ring_provider;
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
     client::{
         WebPkiServerVerifier,
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
     },
-    crypto::ring,
     pki_types::{CertificateDer, ServerName, UnixTime, pem::PemObject},
 };
 
@@ -54,7 +54,7 @@ pub(crate) async fn config(
     system: SystemCas,
 ) -> Result<Arc<ClientConfig>, Error> {
     let verifier = Arc::new(blocking(move || PinningVerifier::new(given, system)).await?);
-    let provider = Arc::new(ring::default_provider());
+    let provider = Arc::new(ring_provider());
     let config =
         ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
     Ok(Arc::new(
@@ -93,7 +93,7 @@ fn general(error: impl ToString) -> Error {
 impl PinningVerifier {
     /// Blocks while it reads the system's CAs.
     fn new(given: Vec<CertificateDer<'static>>, system: SystemCas) -> Result<Self, Error> {
-        let provider = Arc::new(ring::default_provider());
+        let provider = Arc::new(ring_provider());
         let mut roots = RootCertStore::empty();
         if system == SystemCas::Trusted {
             roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
@@ -200,7 +200,7 @@ mod tests {
             (parameters.self_signed(&key).expect("a certificate").der().clone(), key)
         });
         let key = PrivatePkcs8KeyDer::from(key.serialize_der());
-        let tls = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()));
+        let tls = ServerConfig::builder_with_provider(Arc::new(ring_provider()));
         let tls = tls.with_safe_default_protocol_versions().expect("TLS").with_no_client_auth();
         let tls = tls.with_single_cert(vec![own.clone()], key.into()).expect("it fits");
         let server = TlsAcceptor::from(Arc::new(tls));

@@ -34,49 +34,59 @@ id!(
     /// appear in `cluster.xml`.
     ///
     /// The witness is not one of these nodes, and has the ID [`NodeId::WITNESS`].
-    NodeId(u16), "n"
+    NodeId(u16),
+    "n"
 );
 id!(
     /// Identifies a network by its index among the `<lan>` elements of `cluster.xml`.
-    LinkId(u16), "lan"
+    LinkId(u16),
+    "lan"
 );
 id!(
     /// Identifies a module by a small number, starting at 1, that is the same on all nodes. The
     /// module's default ports are derived from this number.
-    ModuleId(u16), "m"
+    ModuleId(u16),
+    "m"
 );
 id!(
     /// Identifies an operation that a state machine has requested, so that the result can be
     /// matched to the request. The ID is unique until the node's daemon restarts.
-    OpId(u64), "op"
+    OpId(u64),
+    "op"
 );
 id!(
     /// Identifies a request from the command line or the API. The ID is unique until the node's
     /// daemon restarts.
-    RequestId(u64), "rq"
+    RequestId(u64),
+    "rq"
 );
 id!(
     /// The sequence number of a change in a module's replication log. 0 is the position before the
     /// first change.
-    Seq(u64), "#"
+    Seq(u64),
+    "#"
 );
 id!(
     /// The number of a lease. With `quorum="lease"`, a node needs a lease to run as primary. Epochs
     /// never decrease and are never reused.
-    Epoch(u64), "e"
+    Epoch(u64),
+    "e"
 );
 id!(
     /// Identifies a checker by its index among the module's checkers.
-    CheckerId(u16), "k"
+    CheckerId(u16),
+    "k"
 );
 id!(
     /// Identifies one run of a node's daemon. It is chosen at random when the daemon starts.
-    Incarnation(u64), "i"
+    Incarnation(u64),
+    "i"
 );
 id!(
     /// Identifies a cluster. `havre cluster init` chooses the ID at random. With this ID, a node
     /// can recognise datagrams from another cluster, and one witness can serve many clusters.
-    ClusterId(u64), "c"
+    ClusterId(u64),
+    "c"
 );
 
 impl NodeId {

@@ -452,7 +452,7 @@ fn relay(arrival: &Arrival<'_>, nodes: u64) -> Option<FilterAction> {
 /// Returns the position of the lowest set bit. BPF has no instruction for this.
 #[inline(always)]
 const fn lowest(nodes: u64) -> u8 {
-    let alone = nodes & nodes.wrapping_neg();
+    let alone = nodes.isolate_lowest_one();
     let mut number = 0;
     if alone & 0xffff_ffff_0000_0000 != 0 {
         number |= 32;

@@ -10,7 +10,7 @@ use crate::{
     need,
 };
 
-/// Install it with `npm install --global --prefix /usr/local oidc-provider@8`.
+/// Install it with `npm install --global --prefix /usr/local oidc-provider@9`.
 const PROVIDER: &str = "/usr/local/lib/node_modules/oidc-provider/lib/index.js";
 const ISSUER: &str = "https://127.0.0.1:9443";
 const CLIENT_SECRET: &str = "s3cret +:%";

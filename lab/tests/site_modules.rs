@@ -203,8 +203,8 @@ fn gaps(
     seen: &havre_lab::demo::workload::AcknowledgedRecords,
     faults: &[std::time::Instant],
 ) -> Vec<u128> {
-    let rounds = faults.chunks_exact(2);
-    rounds.map(|r| seen.longest_gap_between(r[0], r[1]).as_millis()).collect()
+    let rounds = faults.as_chunks().0.iter();
+    rounds.map(|&[from, to]| seen.longest_gap_between(from, to).as_millis()).collect()
 }
 
 fn are_served(site: &OperatedCluster, web: SocketAddr, pages: &[u64]) {

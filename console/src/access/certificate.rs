@@ -10,6 +10,7 @@ pub(super) mod authority;
 
 use std::{collections::BTreeSet, path::Path, sync::Arc, time::Duration};
 
+use havre_runtime::network::transport::tls::ring_provider;
 use havre_runtime::{events::time::now_ms, network::cluster::ClusterMembership, system::tasks};
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, SHA256, digest};
 use rustls::{
@@ -69,7 +70,7 @@ impl ShownCertificate {
         let der = CertificateDer::from_pem_slice(files.chain.as_bytes())?;
         let chain = CertificateDer::pem_slice_iter(files.chain.as_bytes());
         let key = PrivateKeyDer::from_pem_slice(files.key.as_bytes())?;
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(ring_provider());
         let mut tls = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()?
             .with_no_client_auth()

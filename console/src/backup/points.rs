@@ -129,8 +129,11 @@ impl PointListing {
                 generation: description.value("generation")?.to_owned(),
                 bytes: description.value("bytes")?.parse().ok()?,
                 directories: data.paths.clone(),
-                raw_names: Some(description.id.clone())
-                    .filter(|_| description.tags.iter().any(|tag| tag == RAW_NAMES)),
+                raw_names: description
+                    .tags
+                    .iter()
+                    .any(|tag| tag == RAW_NAMES)
+                    .then(|| description.id.clone()),
             })
         };
         let mut points = Vec::from_iter(snapshots.iter().filter_map(point));

@@ -102,7 +102,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let url = format!("http://u:p@{}", listener.local_addr().expect("an address"));
         let origin: Uri = "https://chat.invalid".parse().expect("a URL");
-        let proxy = Matcher::builder().all(url).build().intercept(&origin);
+        let proxy = Matcher::builder().all(url).build_lossy().intercept(&origin);
         let route = OutgoingRoute { origin, socket: ("chat.invalid".to_owned(), 443), proxy };
         for (status, is_open) in [("200 OK", true), ("403 Forbidden", false)] {
             let serve = async {

@@ -272,6 +272,9 @@ impl TreeBuilder<'_, '_, '_> {
 
     fn attribute_error(&mut self, error: &AttrError, content: usize) {
         let (at, message, remedy) = match *error {
+            AttrError::ExpectedName(at) => {
+                (at, "an attribute has no name", "write attributes as name=\"value\"")
+            }
             AttrError::ExpectedEq(at) => {
                 (at, "an attribute has no value", "write attributes as name=\"value\"")
             }

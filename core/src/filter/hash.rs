@@ -37,7 +37,11 @@ pub fn mix_addr(addr: IpAddr) -> u32 {
         IpAddr::V4(addr) => fmix32(u32::from_be_bytes(addr.octets())),
         IpAddr::V6(addr) => {
             let halves = addr.segments();
-            let words = halves.chunks_exact(2).map(|w| u32::from(w[0]) << 16 | u32::from(w[1]));
+            let words = halves
+                .as_chunks()
+                .0
+                .iter()
+                .map(|&[high, low]| u32::from(high) << 16 | u32::from(low));
             words.fold(0, |mixed, word| fmix32(mixed ^ word))
         }
     }

@@ -489,7 +489,7 @@ mod tests {
         let mut has_problem_after = |delays: &[ReplyDelay], rounds| {
             for gateway in delays.repeat(rounds) {
                 now += PERIOD;
-                let lost_client = Some(Ipv4Addr::LOCALHOST).filter(|_| delays.len() == 3);
+                let lost_client = (delays.len() == 3).then_some(Ipv4Addr::LOCALHOST);
                 let lost = lost_client.iter().count();
                 let handshakes = ClientHandshakes { lost, lost_client, ..Default::default() };
                 let paths =

@@ -39,8 +39,8 @@ fn mount_disks(arguments: &[OsString]) -> io::Result<()> {
     // Without this call, mounts in this namespace would propagate to the host.
     let private = MountPropagationFlags::PRIVATE | MountPropagationFlags::REC;
     mount_change("/", private).map_err(|e| named("make mounts private", e))?;
-    for pair in arguments.chunks_exact(2) {
-        let (from, to) = (Path::new(&pair[0]), Path::new(&pair[1]));
+    for [from, to] in arguments.as_chunks().0 {
+        let (from, to) = (Path::new(from), Path::new(to));
         if from.is_file() {
             disks::mount(from, to)?;
         } else {

@@ -68,7 +68,7 @@ impl TriedStep {
             TestOutcome::Failed(why) | TestOutcome::Broken(why) => format!("FAILED\n{why}"),
         };
         let number = |n: Option<usize>| n.map_or(NOTHING.to_owned(), |n| n.to_string());
-        let served = number(Some(self.served).filter(|_| !self.took.is_zero()));
+        let served = number((!self.took.is_zero()).then_some(self.served));
         [self.name.clone(), seconds(self.gap), served, number(self.lost), result]
     }
 }

@@ -13,6 +13,7 @@ use std::{
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use havre_lab::machines::Lab;
+use havre_runtime::network::transport::tls::ring_provider;
 use rustls::{ServerConfig, ServerConnection, StreamOwned, pki_types::PrivatePkcs8KeyDer};
 
 pub(crate) const SECRET: &str = "s3cret";
@@ -70,7 +71,8 @@ impl Receivers {
     fn new(address: Ipv4Addr) -> Arc<Self> {
         let made = rcgen::generate_simple_self_signed([address.to_string()]).expect("a key");
         let key = PrivatePkcs8KeyDer::from(made.signing_key.serialize_der());
-        let tls = ServerConfig::builder().with_no_client_auth();
+        let tls = ServerConfig::builder_with_provider(Arc::new(ring_provider()));
+        let tls = tls.with_safe_default_protocol_versions().expect("TLS").with_no_client_auth();
         let tls = tls.with_single_cert(vec![made.cert.der().clone()], key.into()).expect("fits");
         let (certificate, (bans, banned, got)) = (made.cert.pem(), Default::default());
         Arc::new(Self { address, certificate, bans, banned, tls: tls.into(), got })

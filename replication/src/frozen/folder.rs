@@ -116,7 +116,7 @@ impl FrozenCopy {
         let (is_first, housekeeping) = (!exists(directory), housekeeping::ensure(directory)?);
         let has_reflinks = has_reflinks(&*housekeeping);
         if is_first {
-            check_room(&live, Some(top).filter(|_| !has_reflinks))?;
+            check_room(&live, (!has_reflinks).then_some(top))?;
         }
         let folder = subfolder(&*housekeeping, FROZEN)?;
         let data = (subfolder(&*folder, DATA)?, ExcludedEntries::default());

@@ -199,9 +199,9 @@ impl InterfaceFilter {
     pub fn switch(&mut self, table: &InterfaceTable) -> Result<(), FilterError> {
         let next = (self.active + 1) % TABLES;
         let mut tables: Array<&mut MapData, RawTable> = self.array(map::TABLES)?;
-        let written = tables.set(next, RawTable(*table), 0);
+        let written = tables.set(next, &RawTable(*table), 0);
         written.map_err(self.map(map::TABLES))?;
-        let written = self.array(map::ACTIVE)?.set(0, next, 0);
+        let written = self.array(map::ACTIVE)?.set(0, &next, 0);
         written.map_err(self.map(map::ACTIVE))?;
         self.active = next;
         Ok(())
@@ -211,7 +211,7 @@ impl InterfaceFilter {
     /// accepts no new connections to the module's addresses. `None` means no deadline.
     pub fn set_deadline(&mut self, module: u8, until_ns: Option<u64>) -> Result<(), FilterError> {
         let mut deadlines: Array<&mut MapData, u64> = self.array(map::DEADLINES)?;
-        let written = deadlines.set(u32::from(module), until_ns.unwrap_or(NO_DEADLINE), 0);
+        let written = deadlines.set(u32::from(module), &until_ns.unwrap_or(NO_DEADLINE), 0);
         written.map_err(self.map(map::DEADLINES))
     }
 
@@ -309,7 +309,7 @@ impl InterfaceFilter {
             "native mode was not tried, because a veth damages forwarded frames in that mode"
                 .to_owned();
         if !self.generic_only {
-            match program.attach_to_if_index(index, XdpMode::Driver) {
+            match program.attach(index, XdpMode::Driver) {
                 Ok(id) => return Ok((id, AttachMode::Native)),
                 Err(error) => match obstacle(&error, &interface) {
                     Some(obstacle) => return Err(obstacle),
@@ -317,7 +317,7 @@ impl InterfaceFilter {
                 },
             }
         }
-        match program.attach_to_if_index(index, XdpMode::Skb) {
+        match program.attach(index, XdpMode::Skb) {
             Ok(id) => {
                 warn!(interface, reason, "packet filter in generic mode: slower than native");
                 Ok((id, AttachMode::Generic))

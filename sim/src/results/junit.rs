@@ -23,7 +23,7 @@ pub(super) fn document(cases: &[TestCase]) -> io::Result<Vec<u8>> {
             None => suites.push(vec![case]),
         }
     }
-    let mut xml = Writer::new_with_indent(Vec::new(), b' ', 2);
+    let mut xml = Writer::new_with_indent(Vec::new(), ' ', 2);
     xml.write_event(Event::Decl(BytesDecl::new("1.0", Some("UTF-8"), None)))?;
     let totals = totals(&suites.concat());
     xml.create_element("testsuites")

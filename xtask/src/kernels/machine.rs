@@ -180,7 +180,7 @@ pub(super) fn build(root: &Path, tests: &[Test]) -> Result<Vec<(String, PathBuf)
     let made: Vec<&str> = made.collect();
     let find = |name: &&str| {
         let source = if *name == LIBRARY { "havre_linux" } else { name };
-        let line = made.iter().find(|line| line.contains(&format!("/deps/{source}-")));
+        let line = made.iter().find(|line| line.contains(&format!("/out/{source}-")));
         let path = line.and_then(|line| line.rsplit_once('(')?.1.strip_suffix(')'));
         let path =
             path.with_context(|| format!("cargo did not print the path of {source}:\n{printed}"))?;

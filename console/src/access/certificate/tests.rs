@@ -21,7 +21,7 @@ fn set(hosts: &[&str]) -> BTreeSet<String> {
 fn is_trusted(authority: &ConsoleCa, shown: &ShownCertificate) -> Result<bool> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(authority.files.chain.as_bytes())?)?;
-    let kinds = rustls::crypto::ring::default_provider().signature_verification_algorithms.all;
+    let kinds = ring_provider().signature_verification_algorithms.all;
     let (parsed, now) = (ParsedCertificate::try_from(&shown.der)?, UnixTime::now());
     Ok(verify_server_cert_signed_by_trust_anchor(&parsed, &roots, &[], now, kinds).is_ok())
 }

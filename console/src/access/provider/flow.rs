@@ -121,7 +121,7 @@ async fn begin(
         verifier: URL_SAFE_NO_PAD.encode(secrets::random::<32>()),
         begun_ms: now_ms(),
         version,
-        max_age: Some(lock_seconds).filter(|_| !settings.accept_old_sign_in),
+        max_age: (!settings.accept_old_sign_in).then_some(lock_seconds),
         to: if to.len() <= PATH_BYTES_MAX { signin::own_path(&to) } else { "/" }.to_owned(),
         earlier: sessions::of_request(&console, &headers).map(|found| found.id),
     };

@@ -2,8 +2,9 @@
 
 use std::sync::{Arc, Mutex};
 
+use havre_runtime::network::transport::tls::ring_provider;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
-use rustls::{ServerConfig, crypto::ring, pki_types::PrivatePkcs8KeyDer};
+use rustls::{ServerConfig, pki_types::PrivatePkcs8KeyDer};
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader},
     net::{TcpListener, TcpStream},
@@ -27,7 +28,7 @@ fn self_signed() -> (rcgen::Certificate, KeyPair) {
 async fn server() -> (MailTarget, Lines) {
     let (certificate, key) = self_signed();
     let key = PrivatePkcs8KeyDer::from(key.serialize_der());
-    let tls = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()));
+    let tls = ServerConfig::builder_with_provider(Arc::new(ring_provider()));
     let tls = tls.with_safe_default_protocol_versions().expect("TLS").with_no_client_auth();
     let tls = tls.with_single_cert(vec![certificate.der().clone()], key.into()).expect("it fits");
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");

@@ -7,6 +7,7 @@
 
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
+use havre_runtime::network::transport::tls::ring_provider;
 use havre_runtime::system::tasks;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::{
@@ -110,7 +111,7 @@ async fn ask(
 /// Returns a connector for TLS 1.3 only. In earlier versions, an attacker can make two connections
 /// export the same key.
 fn connector() -> Result<TlsConnector, rustls::Error> {
-    let provider = Arc::new(crypto::ring::default_provider());
+    let provider = Arc::new(ring_provider());
     let verifier = Arc::new(AnyCertificate(provider.signature_verification_algorithms));
     let config = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])?

@@ -133,7 +133,7 @@ impl SyncTrust {
     fn injected(&self) -> Option<io::Result<()>> {
         let one_less = |left: u32| left.checked_sub(1);
         let (set, get) = (Ordering::AcqRel, Ordering::Acquire);
-        let failed = self.0.failures.fetch_update(set, get, one_less).is_ok();
+        let failed = self.0.failures.try_update(set, get, one_less).is_ok();
         failed.then(|| Err(Errno::IO.into()))
     }
 

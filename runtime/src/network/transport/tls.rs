@@ -417,10 +417,16 @@ fn end_of(certificate: &CertificateDer<'_>) -> String {
     )
 }
 
-/// Returns the crypto provider. AES-128 is preferred, because the other ciphers take a quarter more
-/// time.
+/// Returns the cryptography of every TLS connection that Havre makes or accepts.
+#[expect(deprecated, reason = "docs/dependencies.md says why Havre keeps ring")]
+pub fn ring_provider() -> CryptoProvider {
+    rustls::crypto::ring::default_provider()
+}
+
+/// Returns the crypto provider for connections between nodes. AES-128 is preferred, because the
+/// other ciphers take a quarter more time.
 fn provider() -> CryptoProvider {
-    let mut provider = rustls::crypto::ring::default_provider();
+    let mut provider = ring_provider();
     let first = CipherSuite::TLS13_AES_128_GCM_SHA256;
     provider.cipher_suites.sort_by_key(|suite| suite.suite() != first);
     provider

@@ -195,19 +195,17 @@ fn sum(words: &[u64]) -> u64 {
 
 /// Decodes the owner and the deadlines. Returns `None` if the bytes are torn or invalid.
 fn decode(bytes: &[u8]) -> Option<(u64, Deadlines)> {
-    let words: Vec<u64> = bytes
-        .chunks_exact(8)
-        .map(|word| u64::from_le_bytes(word.try_into().expect("chunks of eight bytes")))
-        .collect();
+    let words: Vec<u64> = bytes.as_chunks().0.iter().copied().map(u64::from_le_bytes).collect();
     let [MAGIC, owner, count, rest @ ..] = words.as_slice() else { return None };
     let count = usize::try_from(*count).ok().filter(|count| *count <= MODULES_MAX)?;
     let entries = rest.get(..count * 2)?;
     if *rest.get(count * 2)? != sum(&words[..3 + count * 2]) {
         return None;
     }
-    let deadline =
-        |pair: &[u64]| Some((ModuleId(u16::try_from(pair[0]).ok()?), Instant::from_nanos(pair[1])));
-    let deadlines = entries.chunks_exact(2).map(deadline).collect::<Option<_>>()?;
+    let deadline = |&[module, at]: &[u64; 2]| {
+        Some((ModuleId(u16::try_from(module).ok()?), Instant::from_nanos(at)))
+    };
+    let deadlines = entries.as_chunks().0.iter().map(deadline).collect::<Option<_>>()?;
     Some((*owner, deadlines))
 }
 

@@ -178,7 +178,7 @@ impl BlockRoles {
             // If the target has no free buffer, it cannot receive, so the peer's socket is not
             // polled. The loop is then woken when a disk job ends.
             DataPathRole::Target(target) => {
-                let peer = Some(&target.host.peer).filter(|_| target.has_room());
+                let peer = target.has_room().then_some(&target.host.peer);
                 let deadline = earliest(target.deadline(), peer.and_then(|peer| peer.deadline()));
                 self.waker.sleep(peer.into_iter().flat_map(|peer| peer.awaited()), limit(deadline));
             }

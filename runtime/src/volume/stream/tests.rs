@@ -31,7 +31,7 @@ impl TestCa {
         let key = || PrivateKeyDer::try_from(key.serialize_der()).expect("a private key");
         let mut roots = RootCertStore::empty();
         roots.add(self.0.der().clone()).expect("a root");
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(crate::network::transport::tls::ring_provider());
         let versions = &[&rustls::version::TLS13];
         let client = rustls::ClientConfig::builder_with_provider(Arc::clone(&provider))
             .with_protocol_versions(versions)

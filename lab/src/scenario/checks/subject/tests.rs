@@ -1,7 +1,5 @@
 //! Tests that every kind of checker in a scenario gets a valid configuration for real machines.
 
-use std::fmt::Write as _;
-
 use havre_core::config::{
     checker::{CHECKERS, CheckerKind},
     cluster, module,

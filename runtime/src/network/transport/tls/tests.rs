@@ -135,7 +135,7 @@ fn a_damaged_certificate_suggests_joining_again() {
 #[test]
 fn the_cheapest_cipher_is_preferred_and_no_other_is_lost() {
     let node = member(&authority(YEAR), "node1");
-    let all = rustls::crypto::ring::default_provider().cipher_suites;
+    let all = ring_provider().cipher_suites;
     for provider in [node.client().crypto_provider(), node.server().crypto_provider()] {
         let offered: Vec<CipherSuite> = provider.cipher_suites.iter().map(|s| s.suite()).collect();
         assert_eq!(offered.first(), Some(&CipherSuite::TLS13_AES_128_GCM_SHA256));
