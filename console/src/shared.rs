@@ -210,6 +210,8 @@ fn record_of(cluster: u64) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[tokio::test]
@@ -229,7 +231,7 @@ mod tests {
             assert_eq!(open(at, 1).under::<u8>("people/"), [("anna".to_owned(), 2)].into());
         }
         assert_eq!(open(0, 2).get::<u8>("people/anna"), None, "another cluster");
-        assert!(matches!(a.set("large", &"x".repeat(BYTES_MAX)).await, Err(SharedError::Full)));
+        assert_matches!(a.set("large", &"x".repeat(BYTES_MAX)).await, Err(SharedError::Full));
         assert_eq!(a.version("large"), 0);
     }
 }

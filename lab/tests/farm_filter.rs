@@ -4,7 +4,7 @@
 //! need root.
 
 use std::{
-    io,
+    assert_matches, io,
     net::IpAddr,
     process::Command,
     time::{Duration, Instant},
@@ -422,8 +422,8 @@ fn a_filter_that_cannot_be_attached_reports_the_reason() {
     });
     let (refused, missing) = occupied.expect("the machine is on");
     let text = refused.as_ref().err().map(ToString::to_string).unwrap_or_default();
-    assert!(matches!(refused, Err(FilterError::Occupied { .. })), "{text}");
-    assert!(matches!(missing, Err(FilterError::NoInterface { .. })), "{missing:?}");
+    assert_matches!(refused, Err(FilterError::Occupied { .. }), "{text}");
+    assert_matches!(missing, Err(FilterError::NoInterface { .. }));
     farm.kill(0);
     let left = farm.lab.machine(0).in_network(|| Command::new("ip").args(["link"]).output());
     let left = String::from_utf8_lossy(&left.expect("ip is installed").stdout).into_owned();

@@ -3,6 +3,7 @@
 //! attempt to bind the iSCSI port.
 
 use std::{
+    assert_matches,
     ffi::CString,
     fs::{self, File},
     io::{Read as _, Write as _},
@@ -83,7 +84,7 @@ fn assert_keeps_serving(pair: &LaboratoryPair, other_node: State) {
     let (begun, address) = (Instant::now(), pair.holder_probe(0).expect("the machine exists"));
     while begun.elapsed() < FAULT {
         let states = [0, 1].map(|node| pair.status(node).map(|status| status.state));
-        assert!(matches!(states[0], Some(State::Prim | State::Alone)), "{states:?}");
+        assert_matches!(states[0], Some(State::Prim | State::Alone), "{states:?}");
         assert_eq!(states[1], Some(other_node));
         assert!(address.holds(), "the address was removed");
         thread::sleep(Duration::from_millis(200));

@@ -3,6 +3,7 @@
 //! observe after a network cut, a power cut or a frozen daemon. They need root.
 
 use std::{
+    assert_matches,
     net::{IpAddr, TcpListener, TcpStream, UdpSocket},
     process::{Command, Stdio},
     sync::{
@@ -306,7 +307,7 @@ fn an_address_in_use_is_refused_and_names_the_holder() {
         };
         add(0, &first).expect("no other machine has the address");
         let error = add(1, &second).expect_err("machine one has it");
-        assert!(matches!(error, VipError::InUse { .. }), "{error}");
+        assert_matches!(error, VipError::InUse { .. }, "{error}");
         assert!(error.to_string().contains("another host uses it"), "{error}");
         assert!(second.held().is_empty());
         // The first machine still has the address. The address would have expired by now, but a
@@ -416,7 +417,7 @@ fn an_externally_removed_address_is_restored_only_while_the_node_may_hold_it() {
         std::thread::sleep(Duration::from_millis(5));
     }
     let error = add().expect_err("the node may not have it");
-    assert!(matches!(error, VipError::TooLate { .. }), "{error}");
+    assert_matches!(error, VipError::TooLate { .. }, "{error}");
     assert_eq!(holders(&lab, addr), [false, false]);
 }
 
@@ -440,7 +441,7 @@ fn a_removal_overtakes_a_pending_addition() {
         assert!(took < Duration::from_secs(1), "removal waited for the addition: {took:?}");
         adding.join().expect("no panic")
     });
-    assert!(matches!(result, Err(VipError::Withdrawn { .. })), "{result:?}");
+    assert_matches!(result, Err(VipError::Withdrawn { .. }));
     assert_eq!(holders(&lab, addr), [false, true]);
 }
 

@@ -2,6 +2,7 @@
 //! servers in front of a mirror and a farm. Needs root, HAProxy, keepalived, nginx, curl and socat.
 
 use std::{
+    assert_matches,
     collections::BTreeSet,
     fs,
     io::{self, BufRead, BufReader, Read, Write},
@@ -249,7 +250,7 @@ fn clients_follow_a_switchover_a_drain_and_the_failures_of_a_node_and_a_balancer
     site.served_by(DB, &["node1"], "after the primary's death");
     site.served_by(WEB, &["node1"], "after that");
     let end = idle.read(&mut [0]).map_err(|error| error.kind());
-    assert!(matches!(end, Ok(0) | Err(io::ErrorKind::ConnectionReset)), "it hangs: {end:?}");
+    assert_matches!(end, Ok(0) | Err(io::ErrorKind::ConnectionReset), "it hangs: {end:?}");
 
     let first = site.holder();
     site.shell(first, "systemctl kill --signal STOP haproxy");

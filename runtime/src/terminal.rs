@@ -112,6 +112,8 @@ pub fn bytes(count: u64) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use anyhow::{Context, anyhow};
 
     use super::*;
@@ -122,7 +124,7 @@ mod tests {
         let shown = r"HTTP/1.1 \u001b]0;TITLE\u0007\u001b[31m\u009b2J\u000droot\u202etxt.exe";
         assert_eq!((line(evil), lines(evil)), (shown.into(), shown.into()));
         for good in ["caf\u{e9}\t\u{65e5}\u{672c} \\ \"", ""] {
-            assert!(matches!(lines(good), Cow::Borrowed(text) if text == good));
+            assert_matches!(lines(good), Cow::Borrowed(text) if text == good);
         }
         assert_eq!(lines("a\r\nb\u{7}\n"), "a\nb\\u0007\n");
         assert_eq!(line("a\n| 2026 | havre | E | b\r\n"), "a\\u000a| 2026 | havre | E | b");

@@ -6,7 +6,7 @@
 //! dist -p havre-sim --test main detects:: -- --ignored --nocapture`. This takes some minutes. Set
 //! `HAVRE_MUTANT=NAME` to search for only one bug.
 
-use std::path::Path;
+use std::{assert_matches, path::Path};
 
 use havre_core::mutant::{self, Mutant};
 use havre_sim::{
@@ -156,7 +156,7 @@ fn the_scenarios_of_planted_bugs_pass_every_run_without_them() {
     for (_, name) in BY_SCENARIO {
         let (engine, scenario) = load_scenario(name);
         let clean = run_scenario(engine, &scenario, 1, scenario.runs);
-        assert!(matches!(clean, ScenarioResult::Passed), "{name} without a bug: {clean:?}");
+        assert_matches!(clean, ScenarioResult::Passed, "{name} without a bug: {clean:?}");
     }
 }
 

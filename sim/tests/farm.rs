@@ -4,7 +4,7 @@
 //! same client, existing connections are not reset, and a node accepts clients only while its
 //! application runs.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{assert_matches, collections::BTreeSet, time::Duration};
 
 use havre_core::{
     config::module::CheckerClass,
@@ -283,7 +283,7 @@ fn a_node_that_boots_with_another_configuration_takes_no_clients_from_serving_no
         "#,
     );
     let wait = w.status(A).wait;
-    assert!(matches!(wait, Some(WaitReason::ConfigurationDiffers { .. })), "{wait:?}");
+    assert_matches!(wait, Some(WaitReason::ConfigurationDiffers { .. }));
 }
 
 #[test]
@@ -308,7 +308,7 @@ fn a_node_with_another_configuration_waits_and_is_never_counted() {
         "#,
     );
     let wait = w.status(B).wait;
-    assert!(matches!(wait, Some(WaitReason::ConfigurationDiffers { .. })), "{wait:?}");
+    assert_matches!(wait, Some(WaitReason::ConfigurationDiffers { .. }));
     assert_eq!(status(&w, A).members[1].standing, MemberStanding::OtherConfiguration);
     let is_refusal = |kind: &&EventKind| matches!(kind, EventKind::MemberRefused { .. });
     assert!(w.events(0, A).iter().any(is_refusal), "{}", w.story());
@@ -454,15 +454,15 @@ fn unauthenticated_datagrams_cannot_stop_a_farm() {
 fn a_farm_is_protected_while_two_members_share_and_no_member_serves_in_isolation() {
     let mut w = up(farm(3));
     w.play("isolate = 'b'\nafter = '10s', expect = 'b UP Ready'");
-    assert!(matches!(verdict(&w, &[A, B, C]).cause, VerdictCause::NotHeard { .. }));
+    assert_matches!(verdict(&w, &[A, B, C]).cause, VerdictCause::NotHeard { .. });
     w.play("power_cut = 'b'");
     for asked in [&[A, C][..], &[A]] {
         let found = verdict(&w, asked);
         assert_eq!(found.protection, Protection::Protected);
-        assert!(matches!(found.advice[0], VerdictAdvice::MemberMissing { .. }));
+        assert_matches!(found.advice[0], VerdictAdvice::MemberMissing { .. });
     }
     w.play("order = 'a', do = 'drain'\nafter = '5s', expect = 'a share 0'");
-    assert!(matches!(verdict(&w, &[A, C]).cause, VerdictCause::Drained { .. }));
+    assert_matches!(verdict(&w, &[A, C]).cause, VerdictCause::Drained { .. });
     assert_eq!(verdict(&alone(), &[A]).protection, Protection::Unprotected);
 }
 
@@ -475,7 +475,7 @@ fn a_node_that_was_unable_to_probe_is_named_unless_a_check_fails_elsewhere() {
         "check = 'a', of = 'tcp.app', do = 'silent'\nafter = '11s', ask = 'a', do = 'checker off'",
     );
     w.run_ms(5_000);
-    assert!(matches!(verdict(&w, &[A, B]).cause, VerdictCause::Trouble { .. }));
+    assert_matches!(verdict(&w, &[A, B]).cause, VerdictCause::Trouble { .. });
     w.play("order = 'b', do = 'drain'\nhold = 'shares even', for = '1s'");
     w.play("check = 'b', of = 'tcp.app', do = 'fails'");
     let fails =

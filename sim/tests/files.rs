@@ -1,7 +1,10 @@
 //! Tests that directory replication keeps its invariants on simulated file systems, and that the
 //! simulator finds the bugs planted in that code.
 
-use std::path::{Path, PathBuf};
+use std::{
+    assert_matches,
+    path::{Path, PathBuf},
+};
 
 use havre_core::mutant::{self, Mutant};
 use havre_sim::{
@@ -35,7 +38,7 @@ fn every_regression_script_passes() {
     assert!(scripts().len() >= 18);
     for path in scripts() {
         let finding = run_script(&path).expect("it is a script");
-        assert!(matches!(finding, FileScriptResult::Passed), "{}: {finding:?}", path.display());
+        assert_matches!(finding, FileScriptResult::Passed, "{}: {finding:?}", path.display());
     }
 }
 

@@ -1,7 +1,7 @@
 //! Tests of handing the primary role from one node to the other: what the new primary must wait
 //! for, and what the old primary must detect.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use havre_core::{
     effect::{Command, ModuleCommand, NodeInput, ScriptName, VolumeEvent, VolumeRequest},
@@ -40,7 +40,7 @@ fn the_new_primary_waits_until_the_old_primary_has_sent_all_writes() {
             let hands_over = matches!(w.data_path(A), Some(VolumeRole::Source(_)));
             assert!(!hands_over, "{command}: {}", w.story());
             w.run_ms(1_000);
-            assert!(matches!(w.status(B).state, State::Alone | State::Prim), "{}", w.story());
+            assert_matches!(w.status(B).state, State::Alone | State::Prim, "{}", w.story());
         }
     }
 }

@@ -1,6 +1,8 @@
 //! Tests that membership changes keep the guarantees under faults, and that the simulator finds the
 //! bugs planted in them.
 
+use std::assert_matches;
+
 use havre_core::mutant::{self, Mutant};
 use havre_sim::{
     expect::Property,
@@ -79,7 +81,7 @@ fn scenarios_expose_the_other_planted_bugs_in_membership_changes() {
         mutant::select(Some(planted));
         let result = fuzz::run_scenario(Engine::Direct, &file, 1, file.runs);
         mutant::select(None);
-        assert!(matches!(result, ScenarioResult::Violated { .. }), "{planted:?}: {result:?}");
+        assert_matches!(result, ScenarioResult::Violated { .. }, "{planted:?}: {result:?}");
     }
     let planted = Mutant::ALL.iter().filter(|it| it.name().starts_with("Layout"));
     assert_eq!(planted.count(), files.len() + 2);

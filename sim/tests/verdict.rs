@@ -4,7 +4,7 @@
 //! Every simulated run already tests whether "protected" is true (see `direct/trial.rs`). These
 //! tests check which cause the verdict names, and how old or missing statuses affect the verdict.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use havre_core::{
     checks::DRILL_DETECTOR,
@@ -104,7 +104,7 @@ fn a_pair_with_a_dead_node_is_not_protected_while_the_time_out_runs() {
         let unchanged = if left == A { "a PRIM Ready" } else { "b SECOND Ready" };
         pair.play(&format!("power_cut = '{dead}'\nafter = '4s', expect = '{unchanged}'"));
         let found = verdict(&pair, &[left]);
-        assert!(matches!(found.cause, Cause::Overdue { .. }), "{found:?}");
+        assert_matches!(found.cause, Cause::Overdue { .. }, "{found:?}");
         assert_eq!((found.protection, &found.advice[0]), (protection, &VerdictAdvice::NoWitness));
     }
 }
@@ -489,7 +489,7 @@ fn an_old_failed_start_on_the_secondary_is_not_why_the_application_is_down() {
         pair.run_ms(2_000);
         let found = verdict(&pair, &[A, B]);
         assert_eq!(found.protection, Protection::NotRunning);
-        assert!(matches!(&found.cause, Cause::Changing { node, .. } if node == "a"), "{found:?}");
+        assert_matches!(&found.cause, Cause::Changing { node, .. } if node == "a", "{found:?}");
     }
 }
 

@@ -240,6 +240,8 @@ async fn revoke_by_api(
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[tokio::test]
@@ -260,7 +262,7 @@ mod tests {
         meet().await;
         assert_eq!([accepted(&twins[0]), accepted(&twins[1])], [[true; 2]; 2]);
         assert!(!serde_json::to_string(&a.all()).expect("JSON").contains(&twins[0]));
-        assert!(matches!(add(&b).await, Err(AccessError::Token(ApiTokenError::NameTaken(_)))));
+        assert_matches!(add(&b).await, Err(AccessError::Token(ApiTokenError::NameTaken(_))));
         remove(&a, "ci").await.expect("revokes");
         let successor = add(&a).await.expect("creates");
         assert_eq!(accepted(&twins[0]), [false, true]);

@@ -175,6 +175,8 @@ pub(super) fn authorities(pem: &str) -> Result<Vec<CertificateDer<'static>>, Ala
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use serde_json::{Value, json};
 
     use super::*;
@@ -209,7 +211,7 @@ mod tests {
         assert_eq!(mail("user", json!("")), Err(AlarmFailure::HalfAccount));
         assert_eq!(mail("authority", json!("text")), Err(AlarmFailure::Authority));
         for to in [json!([]), json!(["o@a.example\r\nBcc: x@a.example"])] {
-            assert!(matches!(mail("to", to), Err(AlarmFailure::MailAddress(_))));
+            assert_matches!(mail("to", to), Err(AlarmFailure::MailAddress(_)));
         }
         let webhook = |url| shown(json!({ "kind": "webhook", "url": url }));
         let description = webhook("https://u:SECRET@a.example/SECRET?SECRET");

@@ -115,6 +115,8 @@ fn with_format_of(before: &str, typed: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn edited(before: &[u8], path: &str, typed: &str) -> Result<Option<String>, SettingsRefusal> {
@@ -143,7 +145,7 @@ mod tests {
     fn other_encodings_and_paths_outside_of_the_scripts_are_refused() {
         for path in ["bin/start", "bin/../../x", "/tmp/x", "id", "bin/", "bin/..", "bin/a\\b"] {
             let found = edited(b"caf\xe9", path, "x");
-            assert!(matches!(found, Err(SettingsRefusal::NotEditable(_))), "{path}");
+            assert_matches!(found, Err(SettingsRefusal::NotEditable(_)), "{path}");
         }
         assert_eq!(edited(b"", "bin/new.sh", "x").expect("a plain name").as_deref(), Some("x"));
     }

@@ -223,6 +223,8 @@ impl Preflight<'_> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn sentences(application: ApplicationRun<'_>, reports: [PreflightReport; 2]) -> Vec<String> {
@@ -246,7 +248,7 @@ mod tests {
         assert_eq!(found[..2], ["bad a, b: slow", "warn b: full"]);
         assert!(found.len() == 3 && found[2].contains("“2” here, but “1” on a"), "{found:?}");
         let unmarked = sentences(ApplicationRun::Unknown, ["no licence"; 2].map(report));
-        assert!(matches!(&unmarked[..], [one] if one.ends_with("\nno licence")), "{unmarked:?}");
+        assert_matches!(&unmarked[..], [one] if one.ends_with("\nno licence"));
     }
 
     #[test]
@@ -261,6 +263,6 @@ mod tests {
         assert_eq!(sentences(ApplicationRun::On(&on_a), [runs(), absent()]), [""; 0]);
         assert_eq!(sentences(ApplicationRun::Unknown, [absent(), absent()]), [""; 0]);
         let found = sentences(ApplicationRun::On(&on_a), [absent(), absent()]);
-        assert!(matches!(&found[..], [one] if one.starts_with("bad a: No process")), "{found:?}");
+        assert_matches!(&found[..], [one] if one.starts_with("bad a: No process"));
     }
 }

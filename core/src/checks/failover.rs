@@ -238,6 +238,8 @@ impl FailoverMachine {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     const WAIT: &str = "p_gw";
@@ -280,9 +282,7 @@ mod tests {
         assert_eq!(machine.decide(at(12), &restart, ModuleActivity::Running), []);
         assert_eq!(machine.decide(at(26), &restart, ModuleActivity::Running), []);
         let outputs = machine.decide(at(27), &restart, ModuleActivity::Running);
-        assert!(
-            matches!(&outputs[..], [FailoverOutput::Act(v)] if v.action == RuleAction::Restart)
-        );
+        assert_matches!(&outputs[..], [FailoverOutput::Act(v)] if v.action == RuleAction::Restart);
         assert_eq!(
             machine.deadline(),
             Some(at(42)),
@@ -310,15 +310,12 @@ mod tests {
         let mut machine = machine();
         let wait = says(RuleAction::Wait);
         machine.decide(at(0), &wait, ModuleActivity::Running);
-        assert!(matches!(
+        assert_matches!(
             machine.decide(at(15), &wait, ModuleActivity::Running)[..],
             [FailoverOutput::Act(_)]
-        ));
-        let held = machine.decide(at(16), &wait, ModuleActivity::Waiting);
-        assert!(
-            matches!(held[..], [FailoverOutput::Hold(Some(WaitReason::Rule { .. }))]),
-            "{held:?}"
         );
+        let held = machine.decide(at(16), &wait, ModuleActivity::Waiting);
+        assert_matches!(held[..], [FailoverOutput::Hold(Some(WaitReason::Rule { .. }))]);
         assert_eq!(machine.decide(at(20), &nothing(), ModuleActivity::Waiting), []);
         assert_eq!(machine.deadline(), Some(at(35)));
         assert_eq!(
@@ -331,7 +328,7 @@ mod tests {
     fn a_wait_rule_holds_a_module_without_a_role_immediately() {
         let mut machine = machine();
         let held = machine.decide(at(0), &says(RuleAction::Wait), ModuleActivity::Waiting);
-        assert!(matches!(held[..], [FailoverOutput::Hold(Some(WaitReason::Rule { .. }))]));
+        assert_matches!(held[..], [FailoverOutput::Hold(Some(WaitReason::Rule { .. }))]);
     }
 
     #[test]

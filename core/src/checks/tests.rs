@@ -1,6 +1,6 @@
 //! Tests of the [`Checks`] state machine.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use proptest::prelude::*;
 
@@ -394,7 +394,7 @@ fn a_custom_class_is_reported_until_it_is_enabled() {
     let mut checks = Checks::new(M, settings, ChecksRecord::default(), at(0));
     feed(&mut checks, 0, primary());
     let idle = checks.status(at(0)).never_enabled;
-    assert!(matches!(&idle[..], [one] if one.resource == "proc.app" && one.class == "primary"));
+    assert_matches!(&idle[..], [one] if one.resource == "proc.app" && one.class == "primary");
     let on = ChecksCommand::Class("primary".into(), true);
     feed(&mut checks, 1, ChecksInput::Asked(RequestId(1), on));
     assert_eq!(checks.status(at(1)).never_enabled, []);

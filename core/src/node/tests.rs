@@ -1,6 +1,6 @@
 //! Tests for a cluster in which different pairs of nodes mirror different modules.
 
-use std::path::Path;
+use std::{assert_matches, path::Path};
 
 use super::*;
 use crate::{
@@ -140,6 +140,6 @@ fn a_stop_that_only_cancels_a_retry_is_refused_if_its_write_fails_or_hangs() {
             _ => None,
         });
         let answers = Vec::from_iter(answers);
-        assert!(matches!(&answers[..], [Answer::Refused(_)]), "{has_failed}: {answers:?}");
+        assert_matches!(&answers[..], [Answer::Refused(_)], "{has_failed}: {answers:?}");
     }
 }

@@ -192,6 +192,8 @@ impl FrozenChanges {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn file(name: &str) -> ChangedEntry {
@@ -221,7 +223,7 @@ mod tests {
             .for_each(|at| changes.note(file("busy"), NewChange::Bytes(2 * at..2 * at + 1)));
         let named = &changes.roots[&0].named;
         assert_eq!(named[&b"busy"[..]], EntryChanges::Whole);
-        assert!(matches!(named[&b"quiet"[..]], EntryChanges::Bytes(_)));
+        assert_matches!(named[&b"quiet"[..]], EntryChanges::Bytes(_));
         (0..130_000).for_each(|number| changes.note(file(&number.to_string()), NewChange::Whole));
         assert!(changes.is_everything && changes.roots.is_empty());
     }

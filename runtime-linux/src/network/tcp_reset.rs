@@ -152,6 +152,7 @@ fn condition(address: IpAddr) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use std::{
+        assert_matches,
         io::{ErrorKind, Read},
         net::{TcpListener, TcpStream},
     };
@@ -185,12 +186,13 @@ mod tests {
         let limit = Some(Duration::from_secs(5));
         reset.set_read_timeout(limit).expect("a limit");
         let error = reset.read(&mut [0]).expect_err("the connection is gone");
-        assert!(
-            matches!(error.kind(), ErrorKind::ConnectionReset | ErrorKind::ConnectionAborted),
+        assert_matches!(
+            error.kind(),
+            ErrorKind::ConnectionReset | ErrorKind::ConnectionAborted,
             "{error}"
         );
         kept.set_read_timeout(Some(Duration::from_millis(50))).expect("a limit");
         let error = kept.read(&mut [0]).expect_err("nothing was sent");
-        assert!(matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut), "{error}");
+        assert_matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut, "{error}");
     }
 }

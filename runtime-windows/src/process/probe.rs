@@ -141,6 +141,8 @@ fn on_network(judge: impl FnOnce(NetworkSnapshot) -> Finding) -> Finding {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -149,13 +151,13 @@ mod tests {
             ([127, 0, 0, 1].into(), "2001:db8::77".parse().expect("an address"));
         assert_eq!(WindowsProbes::link_of(own), Finding::Up);
         assert_eq!(WindowsProbes::held(own), Finding::Up);
-        assert!(matches!(WindowsProbes::link_of(unassigned), Finding::Unable(_)));
+        assert_matches!(WindowsProbes::link_of(unassigned), Finding::Unable(_));
         crate::testing::block_on(async {
             let (sender, mut findings) = tokio::sync::mpsc::unbounded_channel();
             let look = move || WindowsProbes::is_set(unassigned);
             let report = move |finding| drop(sender.send(finding));
             tokio::task::spawn_local(WindowsProbes::watch_network(look, report));
-            assert!(matches!(findings.recv().await, Some(Finding::Down(_))));
+            assert_matches!(findings.recv().await, Some(Finding::Down(_)));
         });
     }
 }

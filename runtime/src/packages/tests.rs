@@ -6,6 +6,8 @@ mod refused;
 mod setup;
 mod systems;
 
+use std::assert_matches;
+
 use super::*;
 use crate::packages::archive::Package;
 
@@ -90,7 +92,7 @@ fn an_edited_module_takes_effect_when_it_is_applied() {
     let after = modules.apply("db", &cluster()).expect("applies");
     assert_ne!(before.signature, after.signature);
     fs::write(&file, "<safe><servce/></safe>").expect("writes");
-    assert!(matches!(modules.apply("db", &cluster()), Err(ModuleError::Config(_))));
+    assert_matches!(modules.apply("db", &cluster()), Err(ModuleError::Config(_)));
     let active = modules.active(&cluster()).expect("what runs stays as it was");
     assert_eq!(active[&ModuleId(1)].signature, after.signature);
 }
@@ -101,16 +103,16 @@ fn a_wrong_module_is_refused_and_nothing_is_installed() {
     let modules = ModuleFolders::of(state.path());
     let (wrong, good) = (folder("<safe><servce/></safe>"), folder(GOOD));
     let error = modules.install("db", wrong.path(), None, &cluster()).expect_err("wrong");
-    assert!(matches!(error, ModuleError::Config(_)), "{error}");
+    assert_matches!(error, ModuleError::Config(_), "{error}");
     assert!(modules.installed().expect("reads").is_empty());
     for name in ["", "a b", "../x", "node", &"x".repeat(65)] {
         let error = modules.install(name, good.path(), None, &cluster());
-        assert!(matches!(error, Err(ModuleError::Name(_))), "{name}");
+        assert_matches!(error, Err(ModuleError::Name(_)), "{name}");
     }
     let nothing = state.path().join("nothing");
     let error = modules.install("db", &nothing, None, &cluster());
-    assert!(matches!(error, Err(ModuleError::NotAModule(_))));
-    assert!(matches!(modules.apply("db", &cluster()), Err(ModuleError::Unknown { .. })));
+    assert_matches!(error, Err(ModuleError::NotAModule(_)));
+    assert_matches!(modules.apply("db", &cluster()), Err(ModuleError::Unknown { .. }));
 }
 
 #[test]
@@ -123,7 +125,7 @@ fn numbers_are_unique_and_kept() {
     assert!(error.contains("\"db\""), "{error}");
     assert_eq!(install("web", None).expect("installs").id, ModuleId(1));
     assert_eq!(install("db", None).expect("installs again").id, ModuleId(2));
-    assert!(matches!(install("x", Some(0)), Err(ModuleError::Id(0))));
+    assert_matches!(install("x", Some(0)), Err(ModuleError::Id(0)));
 }
 
 /// Returns a mirror configuration with a virtual IP address, so that modules can conflict.
@@ -156,7 +158,7 @@ fn a_package_is_installed_packed_and_installed_again() {
     );
     fs::write(&file, b"PK damaged").expect("writes");
     let error = modules.install("web", &file, None, &cluster()).expect_err("damaged");
-    assert!(matches!(error, ModuleError::Package(_)), "{error}");
+    assert_matches!(error, ModuleError::Package(_), "{error}");
     assert_eq!(modules.installed().expect("reads").len(), 1);
 }
 
@@ -183,10 +185,7 @@ fn a_template_is_installed_to_be_filled_in_and_applied_only_then() {
     let wrong = folder("<safe><servce/></safe>");
     let done =
         ModuleFolders::of(state.path()).install_filled("db", wrong.path(), (None, &[]), &cluster());
-    assert!(
-        matches!(done, Err(ModuleError::Config(_))),
-        "an error is not treated as a blank value"
-    );
+    assert_matches!(done, Err(ModuleError::Config(_)), "an error is not treated as a blank value");
 }
 
 #[test]

@@ -118,6 +118,8 @@ pub fn is_disk_failure(error: &io::Error) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     const PROBE: DiskProbe = DiskProbe { module: ModuleId(1), max_age: Duration::ZERO };
@@ -136,9 +138,7 @@ mod tests {
         let outcome_of =
             |code| PROBE.through(Path::new("/data"), Err(io::Error::from_raw_os_error(code)));
         let (input_output, missing, full) = (5, 2, 28);
-        assert!(
-            matches!(outcome_of(input_output), Outcome::Failed(text) if text.starts_with("/data: "))
-        );
+        assert_matches!(outcome_of(input_output), Outcome::Failed(text) if text.starts_with("/data: "));
         assert_eq!([outcome_of(missing), outcome_of(full)], [Outcome::Done, Outcome::Done]);
     }
 }

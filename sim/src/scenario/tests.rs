@@ -1,5 +1,7 @@
 //! Tests that scenario files are parsed strictly, and that an exported plan parses back unchanged.
 
+use std::assert_matches;
+
 use super::*;
 use crate::{
     fuzz::{ScenarioResult, run_scenario},
@@ -153,7 +155,7 @@ fn weather_and_healing_can_act_in_one_direction() {
     assert!(export(&plan, "", 1, &[]).contains(r#"weather = "a > w""#));
     let half_healed = "{ at = '5s', cut = 'a | b' }, { after = '5s', heal = 'a > b' }, \
         { after = '1s', expect = 'in sync', within = '20s' }";
-    assert!(matches!(result(&with_steps(half_healed)), ScenarioResult::Violated { .. }));
+    assert_matches!(result(&with_steps(half_healed)), ScenarioResult::Violated { .. });
     let healed = with_steps(&half_healed.replace("a > b", "a | b"));
     assert_eq!(result(&healed), ScenarioResult::Passed);
 }
@@ -161,7 +163,7 @@ fn weather_and_healing_can_act_in_one_direction() {
 #[test]
 fn a_disk_step_that_needs_the_host_to_be_off_has_no_effect_while_it_runs() {
     let steps = "{ at = '5s', disk = 'a', fault = 'snapshot' }, { disk = 'a', fault = 'revert' }";
-    assert!(matches!(result(&with_steps(steps)), ScenarioResult::Inconclusive(_)));
+    assert_matches!(result(&with_steps(steps)), ScenarioResult::Inconclusive(_));
 }
 
 #[test]
@@ -172,10 +174,10 @@ fn steps_and_workloads_that_change_nothing_are_inconclusive() {
         r#"{ at = "5s", drift = "a", ppm = 0 }"#,
         r#"{ at = "5s", power_cut = "b" }, { clock = "b", jumps = "1s" }"#,
     ] {
-        assert!(matches!(result(&with_steps(steps)), ScenarioResult::Inconclusive(_)), "{steps}");
+        assert_matches!(result(&with_steps(steps)), ScenarioResult::Inconclusive(_), "{steps}");
     }
     let idle = with_steps(r#"{ at = "5s", end = true }"#) + "[load]\nfiles = \"write nosuch 0\"";
-    assert!(matches!(result(&idle), ScenarioResult::Inconclusive(_)));
+    assert_matches!(result(&idle), ScenarioResult::Inconclusive(_));
     let unknown = with_steps(r#"{ at = "5s", expect = "m3 a PRIM" }"#) + "[module]\ncount = 2";
     assert!(error(&unknown).contains("there is no module m3"));
 }
@@ -211,7 +213,7 @@ fn repetitions_and_groups_are_expanded_and_their_mistakes_are_named() {
 #[track_caller]
 fn assert_inconclusive(source: &str, words: &str) {
     let found = result(source);
-    assert!(matches!(&found, ScenarioResult::Inconclusive(it) if it.contains(words)), "{found:?}");
+    assert_matches!(&found, ScenarioResult::Inconclusive(it) if it.contains(words));
 }
 
 #[test]
@@ -225,7 +227,7 @@ fn a_check_that_is_open_at_the_end_is_inconclusive() {
 #[test]
 fn healed_is_checked_after_the_end_of_the_timeline() {
     let source = with_steps("{ at = '5s', end = true }") + "[expect]\nhealed = ['both serve']";
-    assert!(matches!(result(&source), ScenarioResult::Violated { .. }));
+    assert_matches!(result(&source), ScenarioResult::Violated { .. });
     assert_eq!(result(&source.replace("both serve", "in sync")), ScenarioResult::Passed);
 }
 

@@ -1,6 +1,8 @@
 //! Tests a pair of volumes against a model of the acknowledged writes. A fault may occur at any
 //! step.
 
+use std::assert_matches;
+
 use havre_core::{
     config::module::BarrierAcknowledgement,
     effect::{Outcome, VolumeRequest},
@@ -182,7 +184,7 @@ fn a_volume_does_not_start_if_a_dirty_region_cannot_be_logged_again() {
         for action in out.drain().collect::<Vec<_>>() {
             let VolumeAction::Disk { id, op } = action else {
                 let VolumeAction::Completed { outcome, .. } = action else { continue };
-                assert!(matches!(outcome, Outcome::Failed(_)), "{outcome:?}");
+                assert_matches!(outcome, Outcome::Failed(_));
                 return;
             };
             let done = match op {

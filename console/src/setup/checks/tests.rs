@@ -1,5 +1,7 @@
 //! Tests that the checks find each fault of a server, and report nothing else.
 
+use std::assert_matches;
+
 use super::*;
 use crate::setup::{
     plan::tests::planned,
@@ -33,7 +35,7 @@ fn faults<T>(key: &str, fault: impl FnOnce(&mut ServerSurvey) -> T) -> Vec<Setup
 fn finds<T>(key: &str, tone: Tone, text: &str, fault: impl FnOnce(&mut ServerSurvey) -> T) {
     let found = faults(key, fault);
     let is_it = |one: &SetupFinding| one.tone == tone && one.sentence.contains(text);
-    assert!(matches!(&found[..], [one] if is_it(one)), "{found:#?}");
+    assert_matches!(&found[..], [one] if is_it(one), "{found:#?}");
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! Tests of the heartbeat session.
 
+use std::assert_matches;
+
 use super::*;
 
 const OURS: Incarnation = Incarnation(1);
@@ -17,7 +19,7 @@ fn own(number: u64) -> Option<(Incarnation, u64)> {
 #[test]
 fn repeated_and_reordered_heartbeats_are_stale() {
     let mut c = HeartbeatSession::new(OURS);
-    assert!(matches!(c.receive(LAN, Incarnation(9), 2, own(1)), HeartbeatOutcome::Fresh { .. }));
+    assert_matches!(c.receive(LAN, Incarnation(9), 2, own(1)), HeartbeatOutcome::Fresh { .. });
     assert_eq!(c.receive(LAN, Incarnation(9), 2, own(1)), HeartbeatOutcome::Stale);
     assert_eq!(c.receive(LAN, Incarnation(9), 1, own(1)), HeartbeatOutcome::Stale);
     // The same number on another network shows that the network works, but its content is not new.
@@ -40,17 +42,17 @@ fn a_replay_from_before_the_local_start_is_never_accepted() {
     // own proof.
     assert_eq!(c.heard(), Some((peer, 99)));
     let sent = c.sending(at(10));
-    assert!(matches!(
+    assert_matches!(
         c.receive(LAN, peer, 100, own(sent)),
         HeartbeatOutcome::Fresh { latest: true, .. }
-    ));
+    );
     assert!(c.believes(peer) && !c.believes(Incarnation(8)));
     // The peer has proven that it is live, so its heartbeats count even without a valid
     // acknowledgement.
-    assert!(matches!(
+    assert_matches!(
         c.receive(LAN, peer, 101, earlier(501)),
         HeartbeatOutcome::Fresh { echo: None, .. }
-    ));
+    );
 }
 
 #[test]
@@ -60,10 +62,10 @@ fn a_restart_of_the_peer_is_reported_once_the_new_run_is_proven() {
     c.receive(LAN, Incarnation(9), 5, own(sent));
     assert_eq!(c.receive(LAN, Incarnation(10), 1, None), HeartbeatOutcome::Unproven);
     assert!(!c.proven(), "the new run is not proven yet");
-    assert!(matches!(
+    assert_matches!(
         c.receive(LAN, Incarnation(10), 2, own(sent)),
         HeartbeatOutcome::Fresh { restarted: true, latest: true, .. }
-    ));
+    );
     assert_eq!(c.receive(LAN, Incarnation(9), 6, own(sent)), HeartbeatOutcome::Stale);
 }
 
@@ -82,7 +84,7 @@ fn a_retired_run_is_restored_if_it_acknowledges_a_later_heartbeat() {
     );
     let since = c.sending(at(20));
     assert_eq!(c.receive(LAN, present, 3, Some((Incarnation(2), since))), HeartbeatOutcome::Stale);
-    assert!(matches!(c.receive(LAN, present, 4, own(since)), HeartbeatOutcome::Fresh { .. }));
+    assert_matches!(c.receive(LAN, present, 4, own(since)), HeartbeatOutcome::Fresh { .. });
     assert_eq!(c.receive(LAN, earlier, 8, own(before)), HeartbeatOutcome::Stale);
     assert_eq!(c.heard(), Some((present, 4)));
 }
@@ -99,8 +101,8 @@ fn an_echo_carries_the_send_time() {
     };
     assert_eq!(echo.sent, at(10));
     // An acknowledgement for an earlier local run is not a promise to the current run.
-    assert!(matches!(
+    assert_matches!(
         c.receive(LAN, Incarnation(9), 2, Some((Incarnation(0), one))),
         HeartbeatOutcome::Fresh { echo: None, .. }
-    ));
+    );
 }

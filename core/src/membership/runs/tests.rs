@@ -1,5 +1,7 @@
 //! Tests of the choice between the runs of one member.
 
+use std::assert_matches;
+
 use proptest::prelude::*;
 
 use super::{RunAdmission::*, *};
@@ -42,7 +44,7 @@ impl Receiver {
         for _ in 0..10 {
             assert_eq!(self.hears(believed.0, believed.1), Believed);
             verdict = self.hears(other.0, other.1);
-            assert!(matches!(verdict, Undecided | Duplicate { .. }), "{verdict:?}");
+            assert_matches!(verdict, Undecided | Duplicate { .. });
             self.waits(Duration::from_millis(200));
         }
         verdict
@@ -100,7 +102,7 @@ fn a_node_with_a_new_address_is_believed_after_its_old_run_has_fallen_silent() {
         let mut receiver = believing(1, HOME);
         assert_eq!(receiver.hears(2, at), Undecided);
         receiver.waits(silence - Duration::from_millis(1));
-        assert!(matches!(receiver.hears(2, at), Undecided | Elsewhere));
+        assert_matches!(receiver.hears(2, at), Undecided | Elsewhere);
         receiver.waits(Duration::from_millis(1));
         assert_eq!(receiver.hears(2, at), Believed);
     }
@@ -117,7 +119,7 @@ fn behind_nat_the_first_machine_displaces_its_clone_permanently() {
     assert!(receiver.runs.refused_addresses(Instant::from_millis(2_000)).is_empty());
     receiver.waits(PRESENCE);
     assert_eq!(receiver.hears(102, AWAY), Believed);
-    assert!(matches!(receiver.hears(100, AWAY), Duplicate { .. }), "the clone stays out");
+    assert_matches!(receiver.hears(100, AWAY), Duplicate { .. }, "the clone stays out");
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! Tests of the change record's encoding.
 
+use std::assert_matches;
+
 use proptest::prelude::*;
 
 use super::*;
@@ -208,7 +210,7 @@ fn a_path_that_leads_out_of_the_directory_is_refused() {
     for path in ["..", "a/../b", "/etc/passwd", "a//b", "a/", ".", "a/./b", "a\0b"] {
         let change = ReplicatedChange::Unlink { location: Location::new(0, path) };
         let result = ReplicatedChange::decode(&encoded(&change));
-        assert!(matches!(result, Err(RecordError::Path { .. })), "{path}: {result:?}");
+        assert_matches!(result, Err(RecordError::Path { .. }), "{path}: {result:?}");
     }
 }
 
@@ -218,10 +220,7 @@ fn a_name_or_path_beyond_the_limits_of_linux_is_refused() {
     let long_path = [b"nnnn".as_slice(); PATH_BYTES_MAX / 4].join(&b'/');
     for path in [long_name, long_path] {
         let change = ReplicatedChange::Unlink { location: Location::new(0, path) };
-        assert!(matches!(
-            ReplicatedChange::decode(&encoded(&change)),
-            Err(RecordError::Path { .. })
-        ));
+        assert_matches!(ReplicatedChange::decode(&encoded(&change)), Err(RecordError::Path { .. }));
     }
 }
 
@@ -255,7 +254,7 @@ fn numbers_out_of_range_are_refused() {
     ];
     for change in bad {
         let result = ReplicatedChange::decode(&encoded(&change));
-        assert!(matches!(result, Err(RecordError::Range { .. })), "{change:?}: {result:?}");
+        assert_matches!(result, Err(RecordError::Range { .. }), "{change:?}: {result:?}");
     }
 }
 

@@ -1,6 +1,6 @@
 //! Example-based tests of the source alone. `havre-sim` tests the source together with a target.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use super::*;
 use crate::{
@@ -174,7 +174,7 @@ fn an_intent_log_that_cannot_be_written_stops_every_change() {
     let result = Err(crate::replication::StoreFailure("EIO".to_string()));
     let actions = bench.input(SourceInput::DirtyRegionsPersisted { batch: BatchId(1), result });
     let failed = SourceAction::Complete { ticket: T, verdict: RequestDisposition::LocalFailure };
-    assert!(matches!(&actions[0], SourceAction::Event(VolumeEvent::Failed { .. })));
+    assert_matches!(&actions[0], SourceAction::Event(VolumeEvent::Failed { .. }));
     assert_eq!(actions[1..], [failed]);
     let failed = SourceAction::Complete { ticket: U, verdict: RequestDisposition::LocalFailure };
     assert_eq!(bench.submit(U, SourceRequestKind::Change, 1), [failed]);
@@ -283,7 +283,7 @@ fn a_target_that_times_out_is_lost_and_barriers_block_until_standalone() {
     assert!(!bench.wait(Duration::from_secs(29)).contains(&SourceAction::Disconnect));
     let actions = bench.wait(Duration::from_secs(2));
     assert!(actions.contains(&SourceAction::Disconnect));
-    assert!(matches!(actions.last(), Some(SourceAction::Event(VolumeEvent::PeerLost { .. }))));
+    assert_matches!(actions.last(), Some(SourceAction::Event(VolumeEvent::PeerLost { .. })));
     assert_eq!(bench.wait(Duration::from_secs(1_000)), []);
     let finished = SourceAction::Finished { op: OpId(1), outcome: Outcome::Done };
     let actions = bench.command(SourceCommand::Standalone(NEXT));
@@ -362,10 +362,10 @@ fn a_failed_flush_makes_the_source_fail_permanently() {
     bench.submit(T, SourceRequestKind::Barrier, 0);
     let actions = bench.input(SourceInput::Flushed { ticket: T, ok: false });
     let failed = SourceAction::Complete { ticket: T, verdict: RequestDisposition::LocalFailure };
-    assert!(matches!(&actions[0], SourceAction::Event(VolumeEvent::Failed { .. })));
+    assert_matches!(&actions[0], SourceAction::Event(VolumeEvent::Failed { .. }));
     assert_eq!(actions.last(), Some(&failed));
     let answer = bench.command(SourceCommand::Serve { generation: NEXT, held: false });
-    assert!(matches!(&answer[..], [SourceAction::Finished { outcome: Outcome::Failed(_), .. }]));
+    assert_matches!(&answer[..], [SourceAction::Finished { outcome: Outcome::Failed(_), .. }]);
     assert_eq!(bench.submit(T, SourceRequestKind::Barrier, 0), [failed]);
 }
 
@@ -385,7 +385,7 @@ fn closing_without_the_target_applies_held_changes_but_fails_barriers() {
     let applied = SourceAction::Complete { ticket: T, verdict: RequestDisposition::AsApplied };
     assert_eq!(bench.applied(T, ApplyOutcome::Changed), [applied]);
     let refused = bench.peer(PeerInput::Connected(hello(GENERATION)));
-    assert!(matches!(refused[0], SourceAction::Send(ToTarget::Refused { .. })));
+    assert_matches!(refused[0], SourceAction::Send(ToTarget::Refused { .. }));
     let actions = bench.command(SourceCommand::Close { clean: true });
     let failed = SourceAction::Complete { ticket: U, verdict: RequestDisposition::Fenced };
     assert_eq!(actions, [failed, SourceAction::SyncAll]);

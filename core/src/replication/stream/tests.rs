@@ -1,5 +1,7 @@
 //! Tests of frames: round trips, fixed encodings, and arbitrary input.
 
+use std::assert_matches;
+
 use proptest::prelude::*;
 
 use super::{
@@ -137,9 +139,9 @@ fn dirty_items_with_long_names_are_split_into_messages_that_fit() {
 #[test]
 fn a_frame_that_announces_too_much_is_refused_before_it_is_read() {
     let mut bytes = vec![0xff; PREFIX_BYTES];
-    assert!(matches!(split_frame::<ToTarget>(&bytes), Err(StreamError::TooLong { .. })));
+    assert_matches!(split_frame::<ToTarget>(&bytes), Err(StreamError::TooLong { .. }));
     bytes[..PREFIX_BYTES].copy_from_slice(&[0; PREFIX_BYTES]);
-    assert!(matches!(split_frame::<ToTarget>(&bytes), Err(StreamError::TooLong { .. })));
+    assert_matches!(split_frame::<ToTarget>(&bytes), Err(StreamError::TooLong { .. }));
 }
 
 proptest! {

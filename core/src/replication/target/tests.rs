@@ -1,6 +1,6 @@
 //! Example-based tests of the target alone. `havre-sim` tests the target together with a source.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use super::*;
 use crate::{
@@ -166,10 +166,7 @@ fn a_change_that_is_found_during_a_promotion_fails_it() {
     let mut bench = Bench::following();
     bench.input(TargetInput::Command { op: OpId(4), command: TargetCommand::Settle });
     let actions = bench.input(TargetInput::Spoiled { error: "a shell wrote there".into() });
-    assert!(matches!(
-        &actions[..],
-        [TargetAction::Finished { outcome: Outcome::Failed(_), .. }, _]
-    ));
+    assert_matches!(&actions[..], [TargetAction::Finished { outcome: Outcome::Failed(_), .. }, _]);
     assert_eq!(bench.input(TargetInput::Synced { ok: true }), []);
 }
 
@@ -186,7 +183,7 @@ fn a_gap_in_the_stream_ends_the_connection_and_nothing_after_it_is_carried_out()
     let mut bench = Bench::following();
     let actions = bench.receive(13, WORK);
     assert_eq!(actions[0], TargetAction::Disconnect);
-    assert!(matches!(actions[1], TargetAction::Event(VolumeEvent::PeerLost { .. })));
+    assert_matches!(actions[1], TargetAction::Event(VolumeEvent::PeerLost { .. }));
     assert_eq!(bench.receive(12, WORK), []);
 }
 
@@ -204,7 +201,7 @@ fn a_target_never_acknowledges_past_a_failure() {
     assert_eq!(bench.target.state(), TargetState::Failed);
     let command = TargetCommand::Serve;
     let actions = bench.input(TargetInput::Command { op: OpId(4), command });
-    assert!(matches!(&actions[..], [TargetAction::Finished { outcome: Outcome::Failed(_), .. }]));
+    assert_matches!(&actions[..], [TargetAction::Finished { outcome: Outcome::Failed(_), .. }]);
 }
 
 #[test]
@@ -225,7 +222,7 @@ fn a_target_cut_in_the_middle_of_its_resynchronisation_starts_over() {
     bench.receive(11, WORK);
     bench.applied(11);
     let actions = bench.input(TargetInput::Disconnected { reason: "cut".into() });
-    assert!(matches!(&actions[..], [TargetAction::Event(VolumeEvent::PeerLost { .. })]));
+    assert_matches!(&actions[..], [TargetAction::Event(VolumeEvent::PeerLost { .. })]);
     assert_eq!(bench.wait(RECONNECT_PERIOD), [TargetAction::Connect]);
     let actions = bench.input(TargetInput::Connected);
     let [TargetAction::Send(ToSource::Hello(hello))] = &actions[..] else {
@@ -339,7 +336,7 @@ fn a_source_of_an_unknown_version_is_not_followed() {
             assert_eq!(bench.target.state(), TargetState::Connecting);
         }
         let reported = trouble(&actions);
-        assert!(matches!(reported[..], [one] if one.contains("no common version")), "{reported:?}");
+        assert_matches!(reported[..], [one] if one.contains("no common version"));
         let upgrade = if protocol > STREAM_PROTOCOL { "this node" } else { "the other node" };
         assert!(reported[0].contains(&format!("upgrade {upgrade}")), "{reported:?}");
     }
@@ -358,8 +355,5 @@ fn no_resync_changes_a_copy_that_may_take_over() {
     bench.input(TargetInput::Connected);
     assert_eq!(bench.input(accept(20, false)), [TargetAction::SendDirtyRegions]);
     let actions = bench.receive(21, WORK);
-    assert!(
-        matches!(actions[..], [TargetAction::Disconnect, TargetAction::Event(_)]),
-        "{actions:?}"
-    );
+    assert_matches!(actions[..], [TargetAction::Disconnect, TargetAction::Event(_)]);
 }

@@ -1,7 +1,10 @@
 //! Tests that the write-intent log keeps acknowledged records across torn appends and compaction,
 //! and that it detects corruption.
 
-use std::sync::{Arc, Mutex};
+use std::{
+    assert_matches,
+    sync::{Arc, Mutex},
+};
 
 use havre_core::rng::Rng;
 use proptest::prelude::*;
@@ -147,7 +150,7 @@ fn a_full_log_refuses_an_append_but_accepts_a_snapshot() {
             Err(error) => break error,
         }
     };
-    assert!(matches!(full, AppendError::Full), "{full}");
+    assert_matches!(full, AppendError::Full, "{full}");
     assert_eq!(accepted, CAPACITY / BLOCK as u64 - 1);
     log.replace(&["snapshot"]).expect("replace");
     log.append(&["more"]).expect("append");
@@ -162,7 +165,7 @@ fn a_snapshot_that_does_not_fit_leaves_the_log_as_it_was() {
     let mut log = disk.open().log;
     log.append(&["kept"]).expect("append");
     let too_much = vec![vec![1u8; 100_000]; 4];
-    assert!(matches!(log.replace(&too_much), Err(AppendError::Full)));
+    assert_matches!(log.replace(&too_much), Err(AppendError::Full));
     log.append(&["more"]).expect("append");
     let loaded = disk.open();
     assert!(!loaded.rotten);

@@ -128,6 +128,8 @@ fn listen() -> io::Result<std::os::fd::OwnedFd> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -142,7 +144,7 @@ mod tests {
     fn an_address_that_no_interface_has_is_down() {
         // 2001:db8::/32 is for documentation (RFC 3849).
         let unassigned: IpAddr = "2001:db8::77".parse().expect("an address");
-        assert!(matches!(link_of(unassigned), Finding::Unable(text) if text.contains("db8::77")));
-        assert!(matches!(held(unassigned), Finding::Down(_)));
+        assert_matches!(link_of(unassigned), Finding::Unable(text) if text.contains("db8::77"));
+        assert_matches!(held(unassigned), Finding::Down(_));
     }
 }

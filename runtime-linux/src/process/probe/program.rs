@@ -204,7 +204,7 @@ async fn read(output: &mut Option<ChildStdout>, kept: &mut Vec<u8>) {
 #[cfg(test)]
 mod tests {
     use std::{
-        fs,
+        assert_matches, fs,
         os::unix::fs::PermissionsExt,
         path::{Path, PathBuf},
         rc::Rc,
@@ -273,7 +273,7 @@ mod tests {
     fn the_exit_status_decides_and_the_first_line_says_why() {
         assert_eq!(ran("exit 0", None), Finding::Up);
         let down = ran("echo the site is gone; echo more; exit 3", None);
-        assert!(matches!(&down, Finding::Down(text) if text.ends_with("3: the site is gone")));
+        assert_matches!(&down, Finding::Down(text) if text.ends_with("3: the site is gone"));
     }
 
     #[test]
@@ -293,9 +293,9 @@ mod tests {
     #[test]
     fn a_program_that_hangs_or_floods_is_bounded() {
         let limit = Some(Duration::from_millis(300));
-        assert!(matches!(ran("sleep 60", limit), Finding::Down(text) if text.contains("300 ms")));
+        assert_matches!(ran("sleep 60", limit), Finding::Down(text) if text.contains("300 ms"));
         let flood = ran("head -c 3000000 /dev/zero | tr '\\0' x; exit 1", None);
-        assert!(matches!(flood, Finding::Down(text) if text.len() < 2 * KEPT_BYTES));
+        assert_matches!(flood, Finding::Down(text) if text.len() < 2 * KEPT_BYTES);
     }
 
     #[test]
@@ -303,10 +303,10 @@ mod tests {
         for child in ["sleep 60 &", "setsid sleep 60 &", "yes &", "setsid yes &"] {
             assert_eq!(ran(&format!("{child}\nexit 0"), Some(LONG)), Finding::Up, "{child}");
             let down = ran(&format!("echo gone\n{child}\nexit 3"), Some(LONG));
-            assert!(matches!(&down, Finding::Down(text) if text.ends_with("3: gone")), "{down:?}");
+            assert_matches!(&down, Finding::Down(text) if text.ends_with("3: gone"));
         }
         let closed = ran("exec >&- 2>&-; sleep 0.1; exit 4", Some(LONG));
-        assert!(matches!(&closed, Finding::Down(text) if text.ends_with('4')), "{closed:?}");
+        assert_matches!(&closed, Finding::Down(text) if text.ends_with('4'));
     }
 
     #[test]
@@ -343,6 +343,6 @@ mod tests {
             run(&programs, &path, &[], Some(Duration::from_secs(30))).await
         };
         let finding = LocalSet::new().block_on(&runtime, work);
-        assert!(matches!(finding, Finding::Down(text) if text.contains("signal")));
+        assert_matches!(finding, Finding::Down(text) if text.contains("signal"));
     }
 }

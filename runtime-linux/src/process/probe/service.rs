@@ -88,6 +88,8 @@ pub(super) async fn watch(name: String, report: impl Fn(Finding)) {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -103,7 +105,7 @@ mod tests {
         let absent = "LoadState=not-found\nActiveState=inactive\nSubState=dead\nMainPID=0\n";
         let absent = read(absent).expect("it is understood");
         assert!(!absent.has_stopped, "SERVICES may list the names of other distributions");
-        assert!(matches!(absent.found, Finding::Down(text) if text.contains("no such")));
+        assert_matches!(absent.found, Finding::Down(text) if text.contains("no such"));
         assert_eq!(read(""), None, "empty output does not mean that the unit is down");
     }
 }

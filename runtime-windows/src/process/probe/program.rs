@@ -153,6 +153,8 @@ fn first_line(output: ChildStdout) -> io::Result<oneshot::Receiver<String>> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use havre_core::ids::{CheckerId, ModuleId};
 
     use super::*;
@@ -186,7 +188,7 @@ mod tests {
         let module = TestModule::new();
         let job = Job::of_module(&module.place.user_var).expect("a job");
         let text = |code| format!("start \"\" /b {}\nexit /b {code}", sleeper_line("repaired"));
-        assert!(matches!(ran(&module, &text(1), ProgramKind::Repair, None), Finding::Down(_)));
+        assert_matches!(ran(&module, &text(1), ProgramKind::Repair, None), Finding::Down(_));
         until("nothing is left", || sleepers(&job).is_empty());
         assert_eq!(ran(&module, &text(0), ProgramKind::Repair, None), Finding::Up);
         assert_eq!(sleepers(&job).len(), 1);

@@ -1,6 +1,6 @@
 //! Tests of the API between nodes, over TLS on the loopback network.
 
-use std::path::Path;
+use std::{assert_matches, path::Path};
 
 use axum::routing::{get, post};
 use havre_core::config::cluster as cluster_xml;
@@ -88,7 +88,7 @@ fn a_different_node_at_the_address_is_rejected() {
     with_server(&members[2], async |port| {
         let error = ask(&neighbours(&members[0], port), "node2", (Method::GET, "/"), "").await;
         let error = error.expect_err("the wrong node");
-        assert!(matches!(error, RemoteError::Untrusted(TlsError::WrongNode { .. })), "{error}");
+        assert_matches!(error, RemoteError::Untrusted(TlsError::WrongNode { .. }), "{error}");
     });
 }
 
@@ -115,7 +115,7 @@ fn an_unreachable_node_is_reported_with_every_address_tried() {
         assert!(text.contains("127.0.0.2") && text.contains("127.0.0.4"), "{text}");
         let error =
             ask(&node1, "node9", (Method::GET, "/"), "").await.expect_err("the node is unknown");
-        assert!(matches!(error, RemoteError::UnknownNode { .. }), "{error}");
+        assert_matches!(error, RemoteError::UnknownNode { .. }, "{error}");
     });
 }
 

@@ -1,6 +1,6 @@
 //! Tests of the API and its client against a stub node.
 
-use std::{collections::BTreeMap, path::Path, rc::Rc, time::Duration};
+use std::{assert_matches, collections::BTreeMap, path::Path, rc::Rc, time::Duration};
 
 use havre_core::{
     checks_record::{LoopStatus, MaintenanceSwitch},
@@ -210,7 +210,7 @@ fn a_missing_daemon_is_reported_as_not_running() {
         tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let error =
         runtime.block_on(AdminClient::of(dir.path()).status()).expect_err("no daemon is listening");
-    assert!(matches!(error, ClientError::NotRunning(_)), "{error}");
+    assert_matches!(error, ClientError::NotRunning(_), "{error}");
 }
 
 #[test]

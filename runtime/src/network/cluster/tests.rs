@@ -1,6 +1,6 @@
 //! Tests of creating and joining clusters.
 
-use std::fs;
+use std::{assert_matches, fs};
 
 use havre_core::{
     ids::ModuleId,
@@ -72,7 +72,7 @@ fn members_understand_each_others_datagrams() {
 #[test]
 fn a_member_does_not_become_another_clusters_member_by_accident() {
     let dir = tempfile::tempdir().expect("a temporary directory");
-    assert!(matches!(ClusterMembership::load(dir.path()), Err(ClusterError::NotMember(_))));
+    assert_matches!(ClusterMembership::load(dir.path()), Err(ClusterError::NotMember(_)));
     new_cluster().own.install(dir.path(), false).expect("installs");
     let other = new_cluster().own;
     let error = other.install(dir.path(), false).expect_err("a member already");

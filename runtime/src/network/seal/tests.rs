@@ -1,5 +1,7 @@
 //! Tests of sealed datagrams.
 
+use std::assert_matches;
+
 use havre_core::{
     ids::ModuleId,
     wire::message::{ClaimDecision, WitnessAnswer, WitnessReply},
@@ -149,7 +151,7 @@ fn neighbouring_releases_find_the_newest_version_that_both_speak() {
     // The newest release rejects version 1. Its own datagram shows the other release that both
     // support version 2.
     let (mut newest, mut middle) = (speaks(2, 3, 0), speaks(1, 2, 1));
-    assert!(matches!(sends(&mut middle, &mut newest), (1, Err(Rejected::Version(_)))));
+    assert_matches!(sends(&mut middle, &mut newest), (1, Err(Rejected::Version(_))));
     assert_eq!(sends(&mut newest, &mut middle), (2, Ok(())));
     assert_eq!(sends(&mut middle, &mut newest), (2, Ok(())));
 }

@@ -1,6 +1,6 @@
 //! Tests of the journal, with a real state machine that has no peer and whose effects all succeed.
 
-use std::{collections::VecDeque, fs, path::Path};
+use std::{assert_matches, collections::VecDeque, fs, path::Path};
 
 use havre_core::{
     config::{cluster, module},
@@ -187,7 +187,7 @@ fn a_damaged_entry_and_another_version_are_reported_and_the_rest_is_replayed() {
     let middle = damaged.len() - 200;
     damaged[middle..middle + 100].fill(0xff);
     let (replay, _) = repeat(&[damaged, good.clone()]);
-    assert!(matches!(replay.unread[..], [(Some(_), SkippedPart::Damaged(_))]), "{replay:?}");
+    assert_matches!(replay.unread[..], [(Some(_), SkippedPart::Damaged(_))], "{replay:?}");
     assert!(replay.steps > all.steps);
 
     let other =

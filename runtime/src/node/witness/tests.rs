@@ -1,6 +1,6 @@
 //! Tests of the witness process over loopback sockets.
 
-use std::{path::Path, time::Duration};
+use std::{assert_matches, path::Path, time::Duration};
 
 use havre_core::{
     ids::Incarnation,
@@ -126,13 +126,10 @@ fn one_witness_serves_two_clusters_and_grants_each_lease_once() {
             let mut one = WitnessClient::new(&one, address).await;
             let mut two = WitnessClient::new(&two, address).await;
             let mut other = WitnessClient::new(&other, address).await;
-            assert!(matches!(one.ask(first_acquire()).await, WitnessAnswer::Granted { .. }));
+            assert_matches!(one.ask(first_acquire()).await, WitnessAnswer::Granted { .. });
             let refused = two.ask(acquire()).await;
-            assert!(
-                matches!(refused, WitnessAnswer::RefusedHeld { holder: NodeId(0), .. }),
-                "{refused:?}"
-            );
-            assert!(matches!(other.ask(first_acquire()).await, WitnessAnswer::Granted { .. }));
+            assert_matches!(refused, WitnessAnswer::RefusedHeld { holder: NodeId(0), .. });
+            assert_matches!(other.ask(first_acquire()).await, WitnessAnswer::Granted { .. });
         })
         .await;
     });
@@ -156,7 +153,7 @@ fn a_witness_that_cannot_write_renews_leases_and_fails_the_test_of_a_secondary()
             assert_eq!(two.ask_once(first_acquire()).await, None);
             assert_eq!(two.ask_once(WitnessVerb::TEST).await, None);
             let renewed = one.ask(WitnessVerb::Renew { lease_ms: 60_000, epoch }).await;
-            assert!(matches!(renewed, WitnessAnswer::Granted { .. }), "{renewed:?}");
+            assert_matches!(renewed, WitnessAnswer::Granted { .. });
             std::fs::create_dir(records).expect("makes");
             two.ask(first_acquire()).await;
             two.ask(WitnessVerb::TEST).await;
@@ -185,18 +182,15 @@ fn a_restarted_witness_remembers_what_it_promised() {
         let (one, two, witness) = new_cluster();
         with_witness(state.path(), std::slice::from_ref(&witness), async |address| {
             let mut one = WitnessClient::new(&one, address).await;
-            assert!(matches!(one.ask(first_acquire()).await, WitnessAnswer::Granted { .. }));
+            assert_matches!(one.ask(first_acquire()).await, WitnessAnswer::Granted { .. });
         })
         .await;
         with_witness(state.path(), &[witness], async |address| {
             let mut two = WitnessClient::new(&two, address).await;
             let refused = two.ask(acquire()).await;
-            assert!(
-                matches!(
-                    refused,
-                    WitnessAnswer::RefusedStarting { .. } | WitnessAnswer::RefusedHeld { .. }
-                ),
-                "{refused:?}"
+            assert_matches!(
+                refused,
+                WitnessAnswer::RefusedStarting { .. } | WitnessAnswer::RefusedHeld { .. }
             );
         })
         .await;

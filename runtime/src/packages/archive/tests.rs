@@ -1,5 +1,7 @@
 //! Tests that packages survive packing and unpacking, and that unsafe packages are rejected.
 
+use std::assert_matches;
+
 use proptest::prelude::*;
 
 use super::*;
@@ -72,8 +74,9 @@ fn enclosing_folders_and_files_outside_the_module_are_dropped() {
     assert_eq!(names, ["bin/start_prim", "conf/userconfig.xml"]);
     assert!(package.notices[0].starts_with("my modules/readme.txt left out"));
     let two = read(&[("a/conf/userconfig.xml", XML, 0), ("b/conf/userconfig.xml", XML, 0)]);
-    assert!(
-        matches!(two, Err(PackageError::NotAModule(_))),
+    assert_matches!(
+        two,
+        Err(PackageError::NotAModule(_)),
         "two modules in one package are ambiguous"
     );
 }
@@ -108,14 +111,14 @@ fn an_archive_of_a_million_entries_is_refused_by_its_end_record() {
         record.resize(22, 0);
         record
     };
-    assert!(matches!(Package::read(&end(20_000)), Err(PackageError::TooMany)));
+    assert_matches!(Package::read(&end(20_000)), Err(PackageError::TooMany));
     let mut large = b"PK\x06\x06".to_vec();
     large.resize(24, 0);
     large.extend([1_200_000u64.to_le_bytes(); 2].concat());
     large.resize(56 + 20, 0);
     large.extend(end(u16::MAX));
     assert_eq!(claimed(&large), Some(1_200_000));
-    assert!(matches!(Package::read(&large), Err(PackageError::TooMany)));
+    assert_matches!(Package::read(&large), Err(PackageError::TooMany));
 }
 
 #[test]
@@ -150,7 +153,7 @@ fn links_are_refused() {
     let mut writer = ZipWriter::new(Cursor::new(archive(&[(CONFIGURATION, XML, 0o644)])));
     writer.add_symlink("bin", "/etc", SimpleFileOptions::default()).expect("adds");
     let bytes = writer.finish().expect("finishes").into_inner();
-    assert!(matches!(Package::read(&bytes), Err(PackageError::Link(name)) if name == "bin"));
+    assert_matches!(Package::read(&bytes), Err(PackageError::Link(name)) if name == "bin");
 }
 
 #[test]
@@ -163,21 +166,21 @@ fn a_zip_bomb_is_refused_by_its_unpacked_size() {
     }
     let bytes = writer.finish().expect("finishes").into_inner();
     assert!(bytes.len() < 1 << 20, "{}", bytes.len());
-    assert!(matches!(Package::read(&bytes), Err(PackageError::TooLarge(_))));
+    assert_matches!(Package::read(&bytes), Err(PackageError::TooLarge(_)));
     let many: Vec<String> = (0..=FILES_MAX).map(|n| n.to_string()).collect();
     let many: Vec<(&str, &[u8], u32)> =
         many.iter().map(|n| (n.as_str(), b"" as &[u8], 0)).collect();
-    assert!(matches!(read(&many), Err(PackageError::TooMany)));
+    assert_matches!(read(&many), Err(PackageError::TooMany));
 }
 
 #[test]
 fn a_file_that_is_not_a_package_is_reported() {
-    assert!(matches!(Package::read(b"MZ not a zip"), Err(PackageError::Damaged(_))));
+    assert_matches!(Package::read(b"MZ not a zip"), Err(PackageError::Damaged(_)));
     let error = read(&[("readme", b"", 0o644)]).expect_err("no configuration").to_string();
     assert!(error.contains("no conf/userconfig.xml") && error.contains("readme"), "{error}");
     let mut cut = archive(&[(CONFIGURATION, &[7; 5_000], 0o644)]);
     cut[60] ^= 0xff;
-    assert!(matches!(Package::read(&cut), Err(PackageError::Damaged(_))));
+    assert_matches!(Package::read(&cut), Err(PackageError::Damaged(_)));
 }
 
 proptest! {
@@ -227,7 +230,7 @@ fn names_that_are_not_utf_8_are_read_as_those_of_code_page_437() {
     let package = renamed("bin/XX", b"bin/\xff\xfe", true).expect("wrongly said to be UTF-8");
     assert!(package.files.contains_key("bin/\u{a0}\u{25a0}"), "{:?}", package.files.keys());
     let error = renamed("bin/XX", b"bin/\0X", false).expect_err("a zero in a name");
-    assert!(matches!(error, PackageError::Name(..)), "{error}");
+    assert_matches!(error, PackageError::Name(..), "{error}");
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Tests of modules that must not be installed. Each is refused with a helpful message and leaves
 //! no files behind.
 
-use std::{fs::File, io::Write};
+use std::{assert_matches, fs::File, io::Write};
 
 use zip::{ZipWriter, write::SimpleFileOptions};
 
@@ -99,7 +99,7 @@ fn what_cannot_be_written_leaves_nothing_behind() {
     // `Package::read`.
     package.files.insert(format!("bin/{}", "x".repeat(300)), file);
     let error = modules.stage("db", 1, &package, &cluster()).expect_err("too long a name");
-    assert!(matches!(error, ModuleError::Io { .. }), "{error}");
+    assert_matches!(error, ModuleError::Io { .. }, "{error}");
     assert_eq!(files_in(state.path()), Vec::<PathBuf>::new());
     assert!(modules.apply_staged("db", &cluster()).is_err(), "nothing is staged");
 }

@@ -55,6 +55,8 @@ async fn ask(name: &str, addr: &str, port: u16) -> Result<bool, ProbeError> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use tokio::{
         io::{AsyncReadExt, AsyncWriteExt},
         net::TcpListener,
@@ -86,7 +88,7 @@ mod tests {
         assert_eq!(ready, Finding::Module { ready: true, starts: 0 });
         let not = asked("HTTP/1.1 404 Not Found\r\n\r\n");
         assert_eq!(not, Finding::Module { ready: false, starts: 0 });
-        assert!(matches!(asked("SSH-2.0-x\r\n"), Finding::Down(_)));
-        assert!(matches!(asked("HTTP/1.1 500 x\r\n\r\n"), Finding::Down(_)));
+        assert_matches!(asked("SSH-2.0-x\r\n"), Finding::Down(_));
+        assert_matches!(asked("HTTP/1.1 500 x\r\n\r\n"), Finding::Down(_));
     }
 }

@@ -31,6 +31,8 @@ async fn try_each(addr: &str, port: u16) -> Result<(), ProbeError> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use tokio::{net::TcpListener, runtime::Builder};
 
     use super::*;
@@ -48,7 +50,7 @@ mod tests {
         let port = listener.local_addr().expect("it is bound").port();
         assert_eq!(found(port), Finding::Up);
         drop(listener);
-        assert!(matches!(found(port), Finding::Down(_)));
+        assert_matches!(found(port), Finding::Down(_));
     }
 
     #[test]
@@ -56,6 +58,6 @@ mod tests {
         let runtime = Builder::new_current_thread().enable_all().build().expect("a runtime");
         let limit = Some(Duration::from_millis(300));
         let finding = runtime.block_on(connects("not a name", 80, limit));
-        assert!(matches!(finding, Finding::Down(_)), "{finding:?}");
+        assert_matches!(finding, Finding::Down(_));
     }
 }

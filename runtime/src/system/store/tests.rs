@@ -1,6 +1,6 @@
 //! Tests of durable records.
 
-use std::fs;
+use std::{assert_matches, fs};
 
 use havre_core::{
     effect::{ModuleRecord, Record},
@@ -39,9 +39,9 @@ fn every_flipped_bit_and_every_cut_of_a_record_is_noticed() {
         let mut corrupt = whole.clone();
         corrupt[position] ^= 0x10;
         fs::write(&path, &corrupt).expect("writes");
-        assert!(matches!(store.read("a"), Err(StoreError::Damaged(_))), "byte {position}");
+        assert_matches!(store.read("a"), Err(StoreError::Damaged(_)), "byte {position}");
         fs::write(&path, &whole[..position]).expect("writes");
-        assert!(matches!(store.read("a"), Err(StoreError::Damaged(_))), "cut at {position}");
+        assert_matches!(store.read("a"), Err(StoreError::Damaged(_)), "cut at {position}");
     }
 }
 
@@ -67,7 +67,7 @@ fn a_damaged_module_record_counts_as_inconsistent_and_is_reported() {
 fn two_daemons_cannot_share_a_state_directory() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let first = StateLock::take(dir.path()).expect("the first daemon gets it");
-    assert!(matches!(StateLock::take(dir.path()), Err(StoreError::InUse(_))));
+    assert_matches!(StateLock::take(dir.path()), Err(StoreError::InUse(_)));
     drop(first);
     StateLock::take(dir.path()).expect("free again");
 }
@@ -109,7 +109,7 @@ fn only_the_owner_can_open_the_lock_file() {
     fs::set_permissions(state.join("lock"), everybody).expect("allowed");
     let _lock = StateLock::take(&state).expect("free");
     assert_eq!(mode(&state.join("lock")), 0o600);
-    assert!(matches!(StateLock::take(&state), Err(StoreError::InUse(_))));
+    assert_matches!(StateLock::take(&state), Err(StoreError::InUse(_)));
 }
 
 #[cfg(unix)]

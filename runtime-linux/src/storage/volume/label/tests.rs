@@ -1,6 +1,6 @@
 //! Tests how a directory is classified after crashes, restored backups and replaced disks.
 
-use std::fs;
+use std::{assert_matches, fs};
 
 use havre_core::config::module::ReplicatedConfig;
 use tempfile::{TempDir, tempdir};
@@ -71,7 +71,7 @@ impl Place {
 
 #[track_caller]
 fn assert_foreign(found: &DirectoryFinding, words: &str) {
-    assert!(matches!(found, DirectoryFinding::Foreign(text) if text.contains(words)), "{found:?}");
+    assert_matches!(found, DirectoryFinding::Foreign(text) if text.contains(words));
 }
 
 #[test]
@@ -208,5 +208,5 @@ fn a_directory_whose_note_cannot_be_read_is_not_taken_for_a_new_one() {
     let notes = place.keep.path().join("m1.labels");
     fs::remove_file(&notes).expect("it was written");
     fs::create_dir(&notes).expect("reading a directory fails");
-    assert!(matches!(place.look(), DirectoryFinding::Unavailable(_)));
+    assert_matches!(place.look(), DirectoryFinding::Unavailable(_));
 }

@@ -287,6 +287,8 @@ fn merge(reports: &mut Vec<ForeignWriterReport>, report: ForeignWriterReport) {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use havre_core::{
         config::module::{BarrierAcknowledgement, WriteMode},
         replication::record::Location,
@@ -318,7 +320,7 @@ mod tests {
         handle.catch_up_for_takeover();
         handle.catch_up_until -= TAKEOVER_MAX;
         assert!(handle.catch_up_rest().is_some(), "the sync must not precede the verdict");
-        assert!(matches!(handle.take_reports()[..], [Written { .. }]));
+        assert_matches!(handle.take_reports()[..], [Written { .. }]);
         assert_eq!(handle.catch_up_rest(), None);
         let mut table = node.settings.open_dirty_set().expect("a log");
         assert_eq!(handle.end(&mut table), [0].into());
@@ -338,7 +340,7 @@ mod tests {
         let files = [(0, "table".into())].into();
         search.send_writes(&super::super::ObservedWrites { files, ..Default::default() });
         search.present();
-        assert!(matches!(reports.try_iter().last(), Some(Present { busy: false, .. })));
+        assert_matches!(reports.try_iter().last(), Some(Present { busy: false, .. }));
     }
 
     #[test]

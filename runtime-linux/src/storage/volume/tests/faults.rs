@@ -1,6 +1,7 @@
 //! Tests with full disks, failed syncs, and other processes that interfere with the mounts.
 
 use std::{
+    assert_matches,
     fs::{self, File, OpenOptions},
     io::Write as _,
     path::PathBuf,
@@ -95,7 +96,7 @@ fn a_full_disk_on_the_target_stops_replication_but_not_the_application() {
     pair.standalone();
     ended(writer);
     let closed = pair.target.ask(VolumeRequest::Close { clean: false });
-    assert!(matches!(closed, Outcome::Failed(_)), "a disk that failed is not closed cleanly");
+    assert_matches!(closed, Outcome::Failed(_), "a disk that failed is not closed cleanly");
     fs::remove_file(ballast.join("ballast")).expect("unlink");
     pair.admit(false);
     pair.follow();
@@ -414,7 +415,7 @@ fn the_write_intent_log_works_on_a_full_copy_on_write_disk() {
                     break error;
                 }
             };
-            assert!(matches!(full, AppendError::Full), "it needs no free space: {full}");
+            assert_matches!(full, AppendError::Full, "it needs no free space: {full}");
             log.replace(&["a record"]).expect("it needs no free space");
         }
     }

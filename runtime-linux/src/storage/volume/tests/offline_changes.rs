@@ -1,7 +1,7 @@
 //! Tests changes that are made to files while the module is stopped. After the next start, the
 //! files must be equal on both nodes.
 
-use std::os::unix::fs::MetadataExt as _;
+use std::{assert_matches, os::unix::fs::MetadataExt as _};
 
 use havre_harness::need;
 use havre_replication::files::dirty_set::DirtySet;
@@ -214,10 +214,10 @@ fn a_directory_that_lost_its_data_is_served_only_if_forced_and_is_resynchronised
     }
     pair.source.running = Some(start(pair.source.settings.clone()).expect("a data path"));
     let looked = pair.source.ask(VolumeRequest::Prepare);
-    assert!(matches!(&looked, Outcome::Foreign(text) if text.contains("replaced")), "{looked:?}");
+    assert_matches!(&looked, Outcome::Foreign(text) if text.contains("replaced"));
     let generation = generation(9);
     let served = pair.source.ask(VolumeRequest::Serve { generation, held: false });
-    assert!(matches!(served, Outcome::Failed(_)), "{served:?}");
+    assert_matches!(served, Outcome::Failed(_));
     // The other node becomes the source, and this node is resynchronised from it.
     std::mem::swap(&mut pair.source, &mut pair.target);
     let (source, target) = (pair.source.settings.listen, pair.target.settings.listen);

@@ -3,6 +3,7 @@
 //! writers are child processes of the test, and no other process on the machine is scanned.
 
 use std::{
+    assert_matches,
     ffi::CString,
     io::{BufRead as _, BufReader, Write as _},
     os::fd::AsRawFd as _,
@@ -129,7 +130,7 @@ fn just_written_on(node: fn(&Pair) -> &TestVolume) -> Pair {
 fn a_target_that_was_written_a_moment_ago_does_not_take_over() {
     need::root();
     let outcome = just_written_on(|pair| &pair.target).target.ask(VolumeRequest::Settle);
-    assert!(matches!(outcome, Outcome::Failed(_)), "{outcome:?}");
+    assert_matches!(outcome, Outcome::Failed(_));
 }
 
 #[test]
@@ -143,7 +144,7 @@ fn a_target_with_a_new_loop_device_does_not_take_over() {
     shell.keep(&format!("device=$(unshare -m sh -c '{attach}' {})", pair.target.dir.display()));
     let outcome = pair.target.ask(VolumeRequest::Settle);
     shell.keep("losetup --detach $device");
-    assert!(matches!(outcome, Outcome::Failed(_)), "{outcome:?}");
+    assert_matches!(outcome, Outcome::Failed(_));
 }
 
 #[test]
@@ -183,7 +184,7 @@ fn a_takeover_waits_longer_for_a_slow_report_than_a_stop_does() {
     });
     let outcome = pair.target.ask(VolumeRequest::Settle);
     release.join().expect("no panic");
-    assert!(matches!(outcome, Outcome::Failed(_)), "{outcome:?}");
+    assert_matches!(outcome, Outcome::Failed(_));
 }
 
 #[test]

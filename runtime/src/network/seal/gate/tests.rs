@@ -1,6 +1,6 @@
 //! Tests of the run gate and its notices, with real encryption.
 
-use std::{cell::RefCell, net::SocketAddr};
+use std::{assert_matches, cell::RefCell, net::SocketAddr};
 
 use havre_core::{
     ids::{ClusterId, LinkId, ModuleId},
@@ -122,7 +122,7 @@ fn a_reused_run_number_repeats_no_nonce_and_is_admitted() {
         assert_ne!(first.sealer.counter, again.sealer.counter);
         let mut peer = member(TWO, 1, 2);
         assert!(first.tell(0, &mut peer).0);
-        assert!(matches!(again.tell(100, &mut peer).1, None | Some(GateOutcome::Handled)));
+        assert_matches!(again.tell(100, &mut peer).1, None | Some(GateOutcome::Handled));
         assert!(again.tell(200, &mut peer).0);
     }
 }

@@ -1,5 +1,7 @@
 //! Tests of mutual authentication, over in-memory streams.
 
+use std::assert_matches;
+
 use havre_core::ids::ClusterId;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -96,9 +98,9 @@ fn a_client_with_a_foreign_certificate_under_our_root_is_refused() {
             .expect("well formed");
     let two = member(&ours, "Node_2");
     let (client, server) = handshake(&forged, &two, 1);
-    assert!(matches!(server, Err(TlsError::NotThisCluster { .. })), "{server:?}");
+    assert_matches!(server, Err(TlsError::NotThisCluster { .. }));
     let client = client.expect_err("refused by the server");
-    assert!(matches!(client, TlsError::NotAccepted { .. }), "{client:?}");
+    assert_matches!(client, TlsError::NotAccepted { .. });
     assert!(client.to_string().contains("bundles that were made together"), "{client}");
 }
 
