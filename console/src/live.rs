@@ -5,7 +5,7 @@
 //! change, and periodically as a keep-alive. If a page shows a different revision, it fetches
 //! itself again. No events are queued for a page that is not reading.
 
-use std::{convert::Infallible, time::Duration};
+use std::time::Duration;
 
 use axum::{
     response::{IntoResponse, Sse, sse::Event},
@@ -50,10 +50,7 @@ async fn events(visit: Visit) -> impl IntoResponse {
         }
         let revision = revision(&visit.console);
         let event = json!({ "revision": revision, "session": access::event(&visit)? });
-        Some((
-            Ok::<_, Infallible>(Event::default().data(event.to_string())),
-            (visit, Some(revision)),
-        ))
+        Some((Ok::<_, !>(Event::default().data(event.to_string())), (visit, Some(revision))))
     }))
 }
 

@@ -1,7 +1,7 @@
 //! Support for texts in English, French, German and Spanish. A text does not compile if it lacks a
 //! language, or if one of its translations lacks a placeholder.
 
-use std::{convert::Infallible, time::Duration};
+use std::time::Duration;
 
 use axum::{
     extract::FromRequestParts,
@@ -113,9 +113,9 @@ pub(crate) fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> 
 }
 
 impl<S: Sync> FromRequestParts<S> for Language {
-    type Rejection = Infallible;
+    type Rejection = !;
 
-    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, !> {
         Ok(Self::of(&parts.headers))
     }
 }

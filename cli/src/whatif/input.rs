@@ -133,7 +133,7 @@ impl SiteTexts {
 
     fn add_zip(&mut self, path: &Path, mut zip: ZipArchive<File>) -> Result<()> {
         let module_in = |file: &str| {
-            let name = file.strip_prefix("active/")?.strip_suffix(CONFIGURATION)?;
+            let name = file.strip_circumfix("active/", CONFIGURATION)?;
             name.strip_suffix('/').map(str::to_owned)
         };
         let (names, mut total) =

@@ -7,7 +7,7 @@
 mod grace_period;
 pub(super) mod places;
 
-use std::{convert::Infallible, net::IpAddr, sync::Arc, time::Duration};
+use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use axum::{
     Router,
@@ -138,7 +138,7 @@ async fn answer(
     router: Router,
     place: ConnectionPlace,
     mut request: Request<Incoming>,
-) -> Result<Response, Infallible> {
+) -> Result<Response, !> {
     place.await_turn().await;
     request.extensions_mut().insert(place.clone());
     let answered =

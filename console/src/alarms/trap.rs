@@ -1,7 +1,7 @@
 //! Sends alarms as SNMPv2c or SNMPv3 traps. Traps are not acknowledged, so "sent" means only that
 //! the packet has left this node. [`MIB`] describes the content.
 
-use std::{convert::Infallible, ops::RangeInclusive, time::Duration};
+use std::{ops::RangeInclusive, time::Duration};
 
 use async_snmp::{
     Auth, AuthProtocol, AuthoritativeEngine, Client, Oid, PersistedAuthoritativeEngine,
@@ -187,8 +187,7 @@ async fn start_engine(console: &Console) -> Result<AuthoritativeEngine, AlarmFai
     let stored = timeout(BOOTS_TIMEOUT, secrets::load(console.state_dir(), BOOTS_RECORD)).await;
     let boots = stored.ok().flatten().unwrap_or(1_u32).max((now_ms() / 60_000) as u32);
     let previous = PersistedAuthoritativeEngine::new(engine_id(console, console.own_name()), boots);
-    let engine =
-        previous.and_then(|it| AuthoritativeEngine::restart(it, |_| Ok::<(), Infallible>(())));
+    let engine = previous.and_then(|it| AuthoritativeEngine::restart(it, |_| Ok::<(), !>(())));
     let engine = engine.map_err(AlarmFailure::refused)?;
     let boots = engine.engine_boots();
     let storing = secrets::store(console.state_dir(), BOOTS_RECORD, &boots);

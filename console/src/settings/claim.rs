@@ -6,7 +6,6 @@
 
 use std::{
     collections::BTreeMap,
-    convert::Infallible,
     sync::{Mutex, PoisonError},
     time::{Duration, Instant},
 };
@@ -179,7 +178,7 @@ impl<'a> HeldClaims<'a> {
         }
     }
 
-    pub(crate) async fn renew(&self) -> Infallible {
+    pub(crate) async fn renew(&self) -> ! {
         loop {
             sleep(RENEWAL).await;
             self.send_to_all(ClaimStep::Renew).await;

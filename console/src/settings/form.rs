@@ -89,7 +89,7 @@ pub(super) fn fields(text: &str) -> Vec<FormField> {
         {
             for element in named(kind) {
                 let Some(spec) = element.spec.attribute(attribute) else { continue };
-                let used = || element.value(attribute)?.strip_prefix('%')?.strip_suffix('%');
+                let used = || element.value(attribute)?.strip_circumfix('%', '%');
                 let home = used().and_then(|name| macros.get(&Some(name)));
                 let home = home.map_or((element, attribute), |home| (*home, "value"));
                 let name = element.value("name");

@@ -198,7 +198,7 @@ fn fault_of_expression(name: &str, value: &str, pattern: &str) -> Option<ValueFa
 /// Parses an IP address. An IPv6 address may be enclosed in brackets.
 pub(crate) fn address(value: &str) -> Option<IpAddr> {
     let value = value.trim();
-    match value.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
+    match value.strip_circumfix('[', ']') {
         Some(inner) => inner.parse().ok().filter(IpAddr::is_ipv6),
         None => value.parse().ok(),
     }

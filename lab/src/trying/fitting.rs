@@ -177,7 +177,7 @@ fn with_laboratory_addresses(mut text: String) -> String {
         let is_v6 = config::expanded(old, &macros).contains(':');
         let new: IpAddr =
             if is_v6 { address_v6(0, host).into() } else { address_v4(0, host).into() };
-        let name = old.strip_prefix('%').and_then(|name| name.strip_suffix('%'));
+        let name = old.strip_circumfix('%', '%');
         let set = name.and_then(|n| fill::filled(&text, &[(n.to_owned(), new.to_string())]).ok());
         text = set.unwrap_or_else(|| {
             let quoted =

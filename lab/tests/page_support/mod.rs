@@ -90,7 +90,7 @@ fn prompted(line: &str) -> Option<(usize, &str)> {
 /// Parses `scp FILE root@MACHINE:` into the file and the machine's number. Returns `None` for any
 /// other command.
 pub(crate) fn copied(command: &str) -> Option<(&str, usize)> {
-    let (file, to) = command.strip_prefix("scp ")?.strip_suffix(':')?.split_once(" root@")?;
+    let (file, to) = command.strip_circumfix("scp ", ':')?.split_once(" root@")?;
     Some((file, MACHINES.iter().position(|name| *name == to)?))
 }
 

@@ -194,7 +194,7 @@ async fn serve_connection(stream: TcpStream, board: HealthBoard) {
     let _ = stream.set_nodelay(true);
     let service = service_fn(|request| {
         let response = answer(&board, &request);
-        async move { Ok::<_, std::convert::Infallible>(response) }
+        async move { Ok::<_, !>(response) }
     });
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(REQUEST_TIMEOUT);
@@ -207,7 +207,7 @@ async fn serve_connection(stream: TcpStream, board: HealthBoard) {
 fn module_of(path: &str) -> Option<&str> {
     let name = match path.strip_prefix("/health/") {
         Some(name) => name,
-        None => path.strip_prefix("/var/modules/")?.strip_suffix("/ready.txt")?,
+        None => path.strip_circumfix("/var/modules/", "/ready.txt")?,
     };
     (!name.is_empty() && !name.contains('/')).then_some(name)
 }
