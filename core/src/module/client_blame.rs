@@ -67,6 +67,8 @@ struct FailingSpell {
     open_ports: Option<u8>,
     settings: Option<u64>,
     were_others_bad: bool,
+    /// Whether the others have failed too late for a cause that all nodes share.
+    have_others_failed_anew: bool,
 }
 
 impl FailingSpell {
@@ -82,6 +84,7 @@ impl FailingSpell {
             open_ports: None,
             settings: None,
             were_others_bad: false,
+            have_others_failed_anew: false,
         }
     }
 
@@ -90,13 +93,20 @@ impl FailingSpell {
     }
 }
 
+/// When all nodes have first and last been bad at once, without a gap of [`MEMORY`].
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+struct SharedFault {
+    first: Instant,
+    last: Instant,
+    has_caused_retry: bool,
+}
+
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub(super) struct ClientBlame {
     spell: Option<FailingSpell>,
     /// How many spells a sign of a change has ended, and when the last one did.
     pardons: Option<(u32, Instant)>,
-    /// When all nodes have first and last been bad at once, without a gap of [`MEMORY`].
-    shared: Option<(Instant, Instant)>,
+    shared: Option<SharedFault>,
 }
 
 impl ClientBlame {
@@ -138,8 +148,17 @@ impl ClientBlame {
     pub(super) fn hear(&mut self, now: Instant, open_ports: u8, are_others_bad: bool) {
         let Some(spell) = &mut self.spell else { return };
         if are_others_bad {
-            let earlier = self.shared.filter(|(_, last)| now < *last + MEMORY);
-            self.shared = Some((earlier.map_or(now, |it| it.0), now));
+            self.shared.take_if(|it| now >= it.last + MEMORY);
+            let begun = SharedFault { first: now, last: spell.last, has_caused_retry: false };
+            let shared = self.shared.get_or_insert(begun);
+            // A shared fault that hits only rare clients seems new whenever one of them comes, and
+            // each retry interrupts the clients that are served.
+            if now >= shared.last.max(spell.last) + SPREADING
+                && !(spell.is_partial() && shared.has_caused_retry)
+            {
+                (spell.have_others_failed_anew, shared.has_caused_retry) = (true, true);
+            }
+            (shared.last, spell.were_others_bad) = (now, true);
         }
         if spell.open_ports.replace(open_ports).is_some_and(|before| open_ports > before) {
             // A knock may get lost, and says little about the way beyond the gateway.
@@ -147,16 +166,9 @@ impl ClientBlame {
                 Some(_) => self.pardon_after_pause(now),
                 None => self.spell = None,
             }
-        } else if now < spell.last + if spell.is_partial() { PAUSE_MAX } else { SPREADING } {
-            let has_recovered = spell.were_others_bad && !are_others_bad;
-            spell.were_others_bad |= are_others_bad;
+        } else if are_others_bad && spell.have_others_failed_anew
             // Each node may have had a fault of its own, so this one must show a path too.
-            if has_recovered && spell.has_path {
-                self.pardon_after_pause(now);
-            }
-        } else if are_others_bad != spell.were_others_bad
-            // The others have a new fault, or a shared one beyond the gateway has ended.
-            && (are_others_bad || spell.has_path)
+            || !are_others_bad && spell.were_others_bad && spell.has_path
         {
             self.pardon_after_pause(now);
         }
@@ -193,7 +205,7 @@ impl ClientBlame {
     pub(super) fn bars_node(&self, now: Instant, are_others_bad: bool) -> bool {
         self.lasting().is_some_and(|it| {
             let shared = self.shared.filter(|_| it.is_partial() && are_others_bad);
-            let age = shared.map_or(Duration::ZERO, |(first, _)| it.last.since(first));
+            let age = shared.map_or(Duration::ZERO, |shared| it.last.since(shared.first));
             now < it.last + age.clamp(PAUSE_MAX, SHARED_PAUSE_MAX)
         })
     }
@@ -274,6 +286,21 @@ mod tests {
         assert!(node.run(20, refusing(1, 1)) && node.run(100, idle(0)));
         node.are_others_bad = true;
         assert!(!node.run(2, idle(0)));
+    }
+
+    #[test]
+    fn a_relapse_of_the_other_node_causes_a_retry_but_only_one_if_some_clients_are_served() {
+        for is_partial in [false, true] {
+            let mut node = BlamedNode::default();
+            for is_retried in [true, !is_partial] {
+                node.are_others_bad = true;
+                assert!(node.run(20, losing(2, 2, is_partial)) && node.run(60, idle(0)));
+                node.are_others_bad = false;
+                assert!(node.run(60, idle(0)));
+                node.are_others_bad = true;
+                assert_eq!(node.run(2, idle(0)), !is_retried, "{is_partial}");
+            }
+        }
     }
 
     #[test]
