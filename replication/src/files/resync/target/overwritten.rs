@@ -85,6 +85,23 @@ impl ArchiveFolder for DirectoryArchives<'_> {
     }
 }
 
+/// Returns the parts of `range` that are no holes. The resync may have made a hole itself, and its
+/// zeros would then replace the archived data when all members are written back.
+fn data_within(file: &dyn FileHandle, range: Range<u64>) -> impl Iterator<Item = Range<u64>> {
+    let next = move |at| {
+        let start = file.next_data(at).ok()?.filter(|start| *start < range.end)?;
+        Some(start..file.next_hole(start).ok()?.clamp(start + 1, range.end))
+    };
+    std::iter::successors(next(range.start), move |last| next(last.end))
+}
+
+fn read(file: &dyn FileHandle, range: Range<u64>) -> io::Result<(u64, Vec<u8>)> {
+    let mut bytes = vec![0; (range.end - range.start) as usize];
+    let len = file.read_at(&mut bytes, range.start)?;
+    bytes.truncate(len);
+    Ok((range.start, bytes))
+}
+
 impl ResyncTarget {
     /// Archives the given blocks of a file's region, unless the quarantine saves the whole file.
     pub(super) fn keep_blocks(
@@ -98,16 +115,13 @@ impl ResyncTarget {
         }
         let Some((open, _)) = open_file(places, file)? else { return Ok(()) };
         let geometry = places.geometry();
-        let read = |block: &u16| {
+        let pieces = blocks.iter().flat_map(|block| {
             let start = u64::from(region) * geometry.region_bytes;
             let offset = start + u64::from(*block) * geometry.block_bytes;
-            let mut bytes = vec![0; geometry.block_bytes as usize];
-            let len = open.read_at(&mut bytes, offset)?;
-            bytes.truncate(len);
-            Ok((offset, bytes))
-        };
+            data_within(&*open, offset..offset + geometry.block_bytes)
+        });
         let folder = DirectoryArchives(&**places.root(file.root)?, ArchiveKind::Compared);
-        self.overwritten.keep(&folder, (file, region.into()), blocks.iter().map(read));
+        self.overwritten.keep(&folder, (file, region.into()), pieces.map(|it| read(&*open, it)));
         Ok(())
     }
 
@@ -147,13 +161,8 @@ impl ResyncTarget {
             if open.next_data(offset)?.is_none_or(|data| data >= offset + MEMBER_BYTES) {
                 continue;
             }
-            let read = || {
-                let mut bytes = vec![0; MEMBER_BYTES.min(end - offset) as usize];
-                let len = open.read_at(&mut bytes, offset)?;
-                bytes.truncate(len);
-                Ok((offset, bytes))
-            };
-            self.cuts.keep(&folder, (file, offset), std::iter::once_with(read));
+            let pieces = data_within(&*open, offset..end.min(offset + MEMBER_BYTES));
+            self.cuts.keep(&folder, (file, offset), pieces.map(|it| read(&*open, it)));
         }
         if end < range.end && self.cuts.has_kept(file, start) {
             let path = String::from_utf8_lossy(&file.path);

@@ -48,14 +48,18 @@ fn weight(file: &InodeStatus) -> u64 {
     file.allocated.max(FILE_BYTES_MIN)
 }
 
-/// A name that is too long loses the start of its path.
+/// In a name that is too long, a digest replaces the start of the path, so that names stay unique.
 fn entry_name(stamp: u64, file: &Location) -> Vec<u8> {
     let escape = |byte: &u8| match byte {
         b'/' | b'%' => format!("%{byte:02X}").into_bytes(),
         _ => vec![*byte],
     };
     let (start, path) = (format!("{stamp}-"), Vec::from_iter(file.path.iter().flat_map(escape)));
-    [start.as_bytes(), &path[(start.len() + path.len()).saturating_sub(NAME_BYTES_MAX)..]].concat()
+    if start.len() + path.len() <= NAME_BYTES_MAX {
+        return [start.as_bytes(), &path].concat();
+    }
+    let start = format!("{start}{:.16}-", blake3::hash(&path).to_hex());
+    [start.as_bytes(), &path[start.len() + path.len() - NAME_BYTES_MAX..]].concat()
 }
 
 impl RemovedFiles {

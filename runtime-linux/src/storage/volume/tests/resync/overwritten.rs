@@ -96,6 +96,48 @@ fn what_the_source_has_lost_is_archived_before_it_is_removed_or_cut_off() {
 }
 
 #[test]
+fn a_hole_that_the_resync_has_made_is_not_archived_as_zeros() {
+    need::programs(&["tar"]);
+    let (mut it, intact) = (Pair::new(), pattern(128 << 10, 1));
+    fs::write(it.source("f"), vec![7; intact.len()]).expect("write");
+    fs::write(it.target("f"), &intact).expect("write");
+    let step = ResyncStep::Shrink(ShrunkFile {
+        file: at("f"),
+        others: Vec::new(),
+        may_unlink: false,
+        footprint: FileFootprint { links: 1, size: 128 << 10, allocated: 96 << 10 },
+        holes: vec![0..16 << 10, 96 << 10..112 << 10],
+    });
+    let Direct { performer, places, dirty, .. } = &mut it.link;
+    performer.step(places, dirty, &step, &[]).expect("it shrinks");
+    it.copy(&everything());
+
+    let mut archived = 0;
+    for (folder, names) in [unpack(&it, CUTS), unpack(&it, ARCHIVE)] {
+        for name in names {
+            let offset: usize = name.trim_prefix("0/f/").parse().expect("an offset");
+            let kept = fs::read(folder.path().join(&name)).expect("it is unpacked");
+            assert!(intact[offset..].starts_with(&kept), "{name}");
+            archived += kept.len();
+        }
+    }
+    assert_eq!(archived, intact.len());
+}
+
+#[test]
+fn removed_files_whose_long_paths_end_alike_are_all_kept() {
+    let mut it = Pair::new();
+    for user in ["alice", "bob"] {
+        fs::create_dir(it.target(user)).expect("mkdir");
+        fs::write(it.target(user).join("n".repeat(255)), user).expect("write");
+    }
+    it.copy(&everything());
+    let kept = fs::read_dir(it.target(REMOVED)).expect("the folder exists").flatten();
+    let kept = BTreeSet::from_iter(kept.flat_map(|it| fs::read_to_string(it.path())));
+    assert_eq!(Vec::from_iter(kept), ["alice", "bob"]);
+}
+
+#[test]
 fn removed_files_give_way_oldest_first_and_to_a_full_disk() {
     need::root();
     let top = tempdir().expect("tempdir");
