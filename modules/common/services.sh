@@ -284,8 +284,13 @@ close_ports() {
     change_rules add || say "warning: ip cannot close the ports, so this trial admits clients"
 }
 
+# A reboot removes the rules too, so only the time limit means that some may be left.
 open_ports() {
-    ! [ -e "$CLOSED_PORTS" ] || { change_rules delete; rm -f -- "$CLOSED_PORTS"; }
+    [ -e "$CLOSED_PORTS" ] || return 0
+    change_rules delete || case $? in
+        124 | 137) fail "ip has not opened the ports within $ANSWER_LIMIT_S s" ;;
+    esac
+    rm -f -- "$CLOSED_PORTS"
 }
 
 change_rules() {
