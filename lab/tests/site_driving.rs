@@ -103,6 +103,7 @@ fn a_drill_loses_nothing_and_leaves_the_application_running_if_the_secondary_can
     assert_eq!(lab.ends(0, "status", "--wait serving --check")["primary"], "node1");
     assert_eq!(lab.ends(0, "status", "")["protection"], "unprotected", "node2 cannot start");
 
+    lab.shell("node2", "ip rule add pref 1 to 192.0.2.1 prohibit");
     std::thread::scope(|scope| {
         // The power cut ends a command that is running on the server.
         let sleeper = scope.spawn(|| lab.call("exec", "node2 sleep 600").0);
@@ -114,6 +115,9 @@ fn a_drill_loses_nothing_and_leaves_the_application_running_if_the_secondary_can
     assert!(comes_true(|| lab.call("exec", "node1 havre waitstate ALONE").0 == Some(0)));
     lab.ends(1, "status", "--wait protected --timeout 1s");
     assert!(lab.drill(2, "--yes").contains("needs a protected application"));
+    // As on a real machine, the kernel's network settings do not survive the power cut.
+    lab.ends(0, "fault", "power-on node2");
+    lab.shell("node2", "ip rule list | grep main && ! ip rule list | grep prohibit");
 }
 
 #[test]

@@ -47,9 +47,13 @@ done
 mount -t devpts -o newinstance,ptmxmode=666,gid=5,mode=620 devpts root/dev/pts
 ln -s pts/ptmx root/dev/ptmx
 
-# The network namespace survives a power cut, so remove the previous boot's bridges and firewall.
+# The network namespace survives a power cut, so remove the previous boot's bridges and rules.
 if command -v nft >/dev/null; then nft flush ruleset || true; fi
 if command -v ip >/dev/null; then
+    for family in -4 -6; do
+        ip $family rule list 2>/dev/null | cut -d: -f1 | grep -vxE '0|3276[67]' |
+            xargs -rn 1 ip $family rule delete pref || true
+    done
     for link in root/sys/class/net/*; do
         link=${link##*/}
         case $link in
