@@ -145,6 +145,9 @@ impl DirectEngine<'_> {
             // Count the lost ping as a hit of the fault.
             self.net.count_blocked_tcp(host, HostId::C);
         }
+        if is_pinging && !self.gets_echoes(host) {
+            self.net.send(self.now, 0, HostId::C, host);
+        }
         for other in third_hosts.into_iter().chain([HostId::W]) {
             if !self.net.is_open(0, host, other) || self.is_lossy(host, other) {
                 // Count the lost request as a hit of the fault.
@@ -160,6 +163,11 @@ impl DirectEngine<'_> {
 
     fn has_clients(&self, host: HostId) -> bool {
         self.machines[host.index()].os.app == ApplicationState::Runs && self.application_works(host)
+    }
+
+    /// A link that drops the client's datagrams stands for a network that ignores pings.
+    fn gets_echoes(&self, host: HostId) -> bool {
+        self.net.weather(0, HostId::C, host).drops != Some(LinkProtocol::Udp)
     }
 
     /// A link that drops the client's TCP stands for a firewall rule on the node.
@@ -215,7 +223,7 @@ impl DirectEngine<'_> {
             },
             is_overloaded: false,
             settings: paths.wants_settings.then_some(self.has_firewall(host).into()),
-            ping: match paths.pinged == Some(first) && is_connected {
+            ping: match paths.pinged == Some(first) && is_connected && self.gets_echoes(host) {
                 // With every other seed, the client ignores pings, and only its router replies.
                 true if self.seed.is_multiple_of(2) => PingResult::NearEcho,
                 true => PingResult::Echo,
