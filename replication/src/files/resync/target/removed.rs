@@ -59,7 +59,9 @@ fn entry_name(stamp: u64, file: &Location) -> Vec<u8> {
         return [start.as_bytes(), &path].concat();
     }
     let start = format!("{start}{:.16}-", blake3::hash(&path).to_hex());
-    [start.as_bytes(), &path[start.len() + path.len() - NAME_BYTES_MAX..]].concat()
+    let end = path[start.len() + path.len() - NAME_BYTES_MAX..].iter().copied();
+    let continues_character = |byte: &u8| byte & 0xc0 == 0x80;
+    Vec::from_iter(start.bytes().chain(end.skip_while(continues_character)))
 }
 
 impl RemovedFiles {

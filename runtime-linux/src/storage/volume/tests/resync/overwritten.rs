@@ -129,10 +129,11 @@ fn removed_files_whose_long_paths_end_alike_are_all_kept() {
     let mut it = Pair::new();
     for user in ["alice", "bob"] {
         fs::create_dir(it.target(user)).expect("mkdir");
-        fs::write(it.target(user).join("n".repeat(255)), user).expect("write");
+        fs::write(it.target(user).join("€".repeat(85)), user).expect("write");
     }
     it.copy(&everything());
     let kept = fs::read_dir(it.target(REMOVED)).expect("the folder exists").flatten();
+    let kept = kept.filter(|it| it.file_name().to_str().is_some());
     let kept = BTreeSet::from_iter(kept.flat_map(|it| fs::read_to_string(it.path())));
     assert_eq!(Vec::from_iter(kept), ["alice", "bob"]);
 }
