@@ -20,6 +20,8 @@ const LASTING: Duration = Duration::from_secs(10);
 const FIRST_PAUSE: Duration = Duration::from_secs(20);
 /// Without a sign of a change, the node may be tried again after this pause.
 const PAUSE_MAX: Duration = Duration::from_mins(10);
+/// The first pause while no node serves any client, so that a retry interrupts nobody.
+const OUTAGE_PAUSE_MIN: Duration = Duration::from_mins(2);
 /// The longest pause while the nodes share a fault that spares some clients.
 const SHARED_PAUSE_MAX: Duration = Duration::from_hours(24);
 /// The pauses begin anew after this much time without a failure.
@@ -200,13 +202,18 @@ impl ClientBlame {
     }
 
     /// Returns whether the node must not be tried yet. Trying it would interrupt the clients that
-    /// another node serves, and is in vain if the nodes share a fault that spares those clients.
-    /// A repair may leave no sign, so the pause then only grows with the age of that fault.
+    /// another node serves, and is in vain if the nodes share a fault. A repair may leave no sign,
+    /// so the pause then only grows with the age of that fault.
     pub(super) fn bars_node(&self, now: Instant, are_others_bad: bool) -> bool {
         self.lasting().is_some_and(|it| {
-            let shared = self.shared.filter(|_| it.is_partial() && are_others_bad);
-            let age = shared.map_or(Duration::ZERO, |shared| it.last.since(shared.first));
-            now < it.last + age.clamp(PAUSE_MAX, SHARED_PAUSE_MAX)
+            let pause = match self.shared.filter(|_| are_others_bad) {
+                None => PAUSE_MAX,
+                Some(shared) if it.is_partial() => {
+                    it.last.since(shared.first).clamp(PAUSE_MAX, SHARED_PAUSE_MAX)
+                }
+                Some(_) => it.last.since(it.first).clamp(OUTAGE_PAUSE_MIN, PAUSE_MAX),
+            };
+            now < it.last + pause
         })
     }
 }
@@ -294,7 +301,7 @@ mod tests {
             let mut node = BlamedNode::default();
             for is_retried in [true, !is_partial] {
                 node.are_others_bad = true;
-                assert!(node.run(20, losing(2, 2, is_partial)) && node.run(60, idle(0)));
+                assert!(node.run(20, losing(2, 2, is_partial)) && node.run(20, idle(0)));
                 node.are_others_bad = false;
                 assert!(node.run(60, idle(0)));
                 node.are_others_bad = true;
@@ -321,6 +328,15 @@ mod tests {
     }
 
     #[test]
+    fn a_node_is_tried_soon_and_then_every_ten_minutes_while_nobody_is_served() {
+        let mut node = BlamedNode { are_others_bad: true, ..Default::default() };
+        for pause in [120, 158, 336, 600, 600] {
+            assert!(node.run(20, losing(1, 1, false)) && node.run(pause - 2, idle(0)), "{pause}");
+            assert!(!node.run(2, idle(0)), "{pause}");
+        }
+    }
+
+    #[test]
     fn a_shared_loss_is_blamed_until_the_other_node_recovers_and_a_ping_gets_through() {
         let echoing = PathFinding { ping: PingResult::Echo, ..idle(0) };
         for is_partial in [false, true] {
@@ -331,7 +347,7 @@ mod tests {
             assert!(node.run(30, echoing));
             assert_eq!(node.blame.serves_nobody(), !is_partial);
             node.are_others_bad = true;
-            assert!(node.run(500, idle(0)));
+            assert_eq!(node.run(500, idle(0)), is_partial);
             node.are_others_bad = false;
             assert!(node.run(2, idle(0)) && node.blame.cause().is_some());
             assert!(!node.run(2, echoing) && node.blame.cause().is_none());
