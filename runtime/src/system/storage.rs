@@ -138,7 +138,8 @@ mod tests {
         let outcome_of =
             |code| PROBE.through(Path::new("/data"), Err(io::Error::from_raw_os_error(code)));
         let (input_output, missing, full) = (5, 2, 28);
-        assert_matches!(outcome_of(input_output), Outcome::Failed(text) if text.starts_with("/data: "));
+        let failed = outcome_of(input_output);
+        assert_matches!(failed, Outcome::Failed(text) if text.starts_with("/data: "));
         assert_eq!([outcome_of(missing), outcome_of(full)], [Outcome::Done, Outcome::Done]);
     }
 }

@@ -396,8 +396,9 @@ fn redis_admits_no_remote_client_while_it_tries_settings() {
 fn ports_that_a_slow_ip_has_left_closed_are_opened_later() {
     let steps = r#"add "$CONF" 'bind 10.0.0.9 127.0.0.1'; start; "$BIN/stop_prim" >/dev/null
         add "$CONF" 'bind 10.0.0.9 10.0.0.9'; mkdir slow
-        printf '#!/bin/sh\n[ "$3" != delete ] || exec sleep 9\nexec %s "$@"' "$(command -v ip)" >slow/ip
-        chmod +x slow/ip; PATH=$PWD/slow:$PATH ANSWER_LIMIT_S=2 "$BIN/start_prim" >/dev/null 2>&1 || :
+        printf '#!/bin/sh\n[ "$3" != delete ] || exec sleep 9\nexec %s "$@"' \
+            "$(command -v ip)" >slow/ip; chmod +x slow/ip
+        PATH=$PWD/slow:$PATH ANSWER_LIMIT_S=2 "$BIN/start_prim" >/dev/null 2>&1 || :
         expect 2 eval 'ip rule list pref 1 | wc -l'
         restart
         expect '' ip rule list pref 1"#;

@@ -1,7 +1,6 @@
 //! Tests which Windows operations each of the daemon's requests causes.
 
 use std::{
-    assert_matches,
     cell::RefCell,
     net::{Ipv4Addr, TcpListener},
     rc::Rc,
@@ -122,7 +121,8 @@ fn after_a_failure_at_any_step_the_target_closes_and_the_module_can_start_again(
                 site.host.plan(Some((step, fault)));
                 assert_eq!(daemon.command(SERVE).await.is_ok(), has_rows(&site.place.data()));
                 if daemon.command(CLOSE).await.is_ok() {
-                    assert_matches!(&*site.host.state(), it if it.session.is_none() && !it.is_dirty);
+                    let state = site.host.state();
+                    assert!(state.session.is_none() && !state.is_dirty);
                 }
                 assert!(served(site).is_none());
                 site.host.plan(None);
