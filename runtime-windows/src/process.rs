@@ -178,7 +178,7 @@ pub(crate) struct ProcessEnd {
 
 impl ProcessEnd {
     pub(crate) fn of(pid: u32) -> io::Result<Self> {
-        unsafe extern "system" fn wake(signal: *mut c_void, _timed_out: bool) {
+        unsafe extern "system" fn wake(signal: *mut c_void, _timed_out: u8) {
             // SAFETY: the `Notify` lives until the wait is unregistered.
             unsafe { &*signal.cast::<Notify>() }.notify_one();
         }

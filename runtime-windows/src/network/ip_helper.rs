@@ -159,7 +159,7 @@ fn change(function: &CStr, address: NicAddress) -> io::Result<u32> {
         SuffixOrigin: IpSuffixOriginManual,
         ValidLifetime: u32::MAX,
         PreferredLifetime: u32::MAX,
-        SkipAsSource: true,
+        SkipAsSource: 1,
         // Make the address usable immediately, instead of after Windows' 3 s of duplicate address
         // detection.
         DadState: IpDadStatePreferred,
@@ -222,8 +222,8 @@ pub(crate) fn changes() -> &'static Notify {
         // cancelled.
         let codes = unsafe {
             [
-                NotifyIpInterfaceChange(AF_UNSPEC, Some(changed), null(), false, nics),
-                NotifyUnicastIpAddressChange(AF_UNSPEC, Some(changed), null(), false, addresses),
+                NotifyIpInterfaceChange(AF_UNSPEC, Some(changed), null(), 0, nics),
+                NotifyUnicastIpAddressChange(AF_UNSPEC, Some(changed), null(), 0, addresses),
             ]
         };
         if let Err(error) = codes.into_iter().try_for_each(status) {
