@@ -152,7 +152,11 @@ impl KernelServices for KernelHelpers<'_> {
 }
 
 /// The entry point, which the kernel calls for each frame that arrives.
+///
+/// The macro wraps this function in another. Without inlining, the object would contain its mangled
+/// name, whose hash depends on the directory of the build.
 #[xdp]
+#[inline(always)]
 pub fn havre_filter(ctx: XdpContext) -> u32 {
     let Some(active) = ACTIVE.get(0) else { return xdp_action::XDP_PASS };
     let Some(table) = TABLES.get(*active) else { return xdp_action::XDP_PASS };

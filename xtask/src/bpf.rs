@@ -196,6 +196,13 @@ mod tests {
     }
 
     #[test]
+    fn the_committed_object_has_no_name_that_depends_on_the_directory_of_its_build() {
+        let object = fs::read(crate::root().join(OBJECT)).expect("the object is committed");
+        let is_mangled = |it: &[u8]| matches!(it, b"\0_RN" | b"\0_ZN");
+        assert!(!object.windows(4).any(is_mangled), "inline the function that has a mangled name");
+    }
+
+    #[test]
     fn the_committed_object_was_built_from_the_present_sources() {
         let info = Buildinfo::read(&crate::root()).expect("BUILDINFO is readable");
         let sources = sources_digest(&crate::root()).expect("the sources are readable");
