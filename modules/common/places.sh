@@ -43,7 +43,8 @@ place_record() {
 # counts only for the very next start. It is no move if the application runs, or if this node merely
 # still has its old setting.
 with_moves() {
-    { place_record && say -- && cat; } | awk '{ value = $0; sub(/^[^ ]+ [^ ]+ ?/, "", value) }
+    { place_record && say -- && cat; } | RECORD=$(record_file) awk '
+        { value = $0; sub(/^[^ ]+ [^ ]+ ?/, "", value) }
         !pass { old[$2] = value; next }
         $0 == "--" { pass++; next }
         pass == 1 { used[$2] = value; next }
@@ -51,7 +52,8 @@ with_moves() {
         { warning = "warning: the current data are in " used[$2] }
         used[":state"] != "stopped" || old[$2] == value && old["move:" $2] != used[":edition"] {
             print warning ", so this node uses " value " only after the other one has. If neither " \
-                "node accepts the move, stop the module on both, and repeat this command" | "cat >&2"
+                "node accepts the move, stop the module on both, and repeat this command. If the " \
+                "other node is lost, first delete " ENVIRON["RECORD"] | "cat >&2"
             print "data " $2 " " (used[":state"] == "stopped" || old[$2] != value ? used[$2] : value)
             next
         }
@@ -101,7 +103,12 @@ restore_record() {
 
 # Puts the lines of the input into the record, for an application that runs on this node.
 note_use() {
-    { cat && say 'note :state running' && say "note :node $(uname -n)"; } | update_record
+    { cat && say 'note :state running' && { is_lone_attempt || say "note :node $(uname -n)"; }; } |
+        update_record
+}
+
+note_start() {
+    [ -z "$(place_record)" ] || note_use </dev/null
 }
 
 # Notes where the application uses its data now.
@@ -109,7 +116,9 @@ note_places() {
     vital_settings | grep '^data ' | note_use
 }
 
+# A start that has failed without the other node only takes back a note that it has made itself.
 note_stop() {
+    ! is_lone_attempt || [ -n "$(find "$OWN_RECORD" -newer "$ATTEMPT" 2>/dev/null)" ] || return 0
     say 'note :state stopped' | update_record
 }
 

@@ -22,6 +22,8 @@ SILENCE=${SAFEUSERVAR:-/run}/application-is-silent
 # This file exists from a successful before_start until the stop.
 # shellcheck disable=SC2034 # for the scripts
 STARTED=${SAFEUSERVAR:-/run}/application-was-started
+# This file exists from the beginning of a start until the first service runs.
+ATTEMPT=${SAFEUSERVAR:-/run}/application-has-not-run
 # This file lists the routing rules that keep remote clients out.
 CLOSED_PORTS=${SAFEUSERVAR:-/run}/closed-ports
 # This file exists from a refusal or a suspicion of damaged files until a start or a repair.
@@ -80,6 +82,13 @@ repair_refused_copy() {
     # A comparison may take longer than a confcheck may.
     { flock -n "$REFUSED" "$SAFEBIN/havre" verify --repair && rm -f -- "$REFUSED"; } \
         >/dev/null 2>&1 &
+}
+
+# Succeeds during a start without the other node. The first sync of a replicated file outdates that
+# node's copy, and it could then not take over if the start fails and this node dies.
+is_lone_attempt() {
+    [ -e "$ATTEMPT" ] && in_time "${SAFEBIN:-}/havre" state --json 2>/dev/null | tr -d ' \n' |
+        grep -q '"peers":\[{[^}]*"alive":false'
 }
 
 in_order() {
@@ -304,7 +313,11 @@ end_turn() {
     exec 9<&-
 }
 
-# A module that keeps vital settings gets the next five functions from settings.sh.
+# A module that keeps vital settings gets the next six functions from settings.sh.
+
+note_start() {
+    :
+}
 
 presume_good() {
     :

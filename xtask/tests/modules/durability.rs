@@ -44,7 +44,7 @@ const SYSTEMCTL: &str = r#"cd "$TOP"; pid=$(cat pid 2>/dev/null)
     *MainPID*) if runs; then echo "$pid"; else echo 0; fi ;;
     is-active*) if runs; then echo active; else echo inactive; fi ;;
     *stop*) ! runs || kill "$pid"; while runs; do sleep 0.1; done; rm -f pid ;;
-    start*) : >log
+    start*) : >log; [ -z "${FAILS:-}" ] || exit 1
         setpriv --reuid=nobody --regid="$(id -g nobody)" --clear-groups $COMMAND >log 2>&1 &
         pid=$!; echo "$pid" >pid
         until grep -qiE 'ready (to accept|for connections. *(Version|$))' log; do
@@ -344,6 +344,30 @@ fn redis_starts_on_a_base_that_only_the_tool_rejects_although_no_private_server_
         COMMAND="$TOP/redis-server ${COMMAND#* }"; start
         fill 30 30; crash; chmod 755 tmp; start"#;
     assert_notes("redis", &[REDIS_LOG, steps].join("\n"), "20, 21");
+}
+
+/// `attempt` notes whether a start that fails changes the data, while the other node is $1.
+const FAILING_START: &str = r#"export SAFEBIN=$TOP; printf '%s\n' '#!/bin/sh' \
+        'echo "{\"peers\": [{\"name\": \"b\", \"alive\": $IS_ALIVE}]}"' >havre
+    chmod +x havre; record=data/.havre-data-places
+    files() { find data -type f -printf '%p %T@\n' | sort; }
+    attempt() {
+        export IS_ALIVE="$1"; files >before
+        FAILS=yes "$BIN/start_prim"; "$BIN/stop_prim"; files | diff before - && note same ||
+            note $(sed -n 's/^note :state //p' $record)
+    }
+    "$BIN/start_prim"; check; write; kill -KILL "$(cat pid)"; "$BIN/stop_prim" force
+    sed -i 's/^note :node .*/note :node b/' $record
+    attempt false; "$BIN/start_prim"; note $(grep -c "^note :node $(uname -n)" $record)
+    "$BIN/stop_prim" force; attempt true; attempt false"#;
+
+#[test]
+fn a_start_that_fails_after_a_crash_without_the_other_node_writes_nothing() {
+    let redis = r#"echo "$admin" >>etc/redis.conf; write() { ask set key value; }"#;
+    let mariadb = "write() { PASSWORD= ask 'create database shop'; }";
+    for (module, write) in [("redis", redis), ("mariadb", mariadb)] {
+        assert_notes(module, &[write, FAILING_START].join("\n"), "same, 1, stopped, stopped");
+    }
 }
 
 /// The exit code of `havre state -q` is 2 for ALONE, 3 for PRIM and 4 for SECOND.
