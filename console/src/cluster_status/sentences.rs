@@ -14,7 +14,7 @@ use std::time::Duration;
 use havre_core::{
     generation::CopyState,
     restoration::admission::RestoreState,
-    status::{ModuleStatus, ReasonCode, State, WaitReason},
+    status::{ClientSilence, ModuleStatus, ReasonCode, State, WaitReason},
     verdict::{DataChoice, Protection, Verdict, VerdictAdvice, VerdictCause},
 };
 pub(crate) use havre_runtime::api::VerdictSentences;
@@ -149,6 +149,15 @@ fn refined_finding(
             if confcheck_problem(status(node)) == Some(problem) =>
         {
             remedy = cause_words::correct_settings(l);
+        }
+        VerdictCause::Trouble { problem, .. } if *problem == ClientSilence::Blocked.problem() => {
+            remedy = cause_words::unblock(l);
+        }
+        VerdictCause::StartFailed { node, .. }
+            if verdict.serving.is_empty()
+                && status(node).is_some_and(|it| it.checks.restart_limit.retry_at.is_some()) =>
+        {
+            remedy = cause_words::havre_retries(l, node);
         }
         _ => {}
     }

@@ -157,7 +157,8 @@ pub fn problem(failed: Option<StaticText>) -> Option<String> {
     let script = failed?;
     Some(format!(
         "{script} failed, so the application may not be running; read the script's output with \
-         `havre log`, fix the cause, then run `havre restart`"
+         `havre log` and fix the cause; unless `maxloop_retry` makes Havre try again, run \
+         `havre restart`"
     ))
 }
 

@@ -233,6 +233,11 @@ words! {
         "Beheben Sie das Problem. Bleibt die Meldung bestehen, stoppen und starten Sie die \
          Anwendung auf {node}."
         "Corrija el problema. Si el mensaje persiste, detenga e inicie la aplicación en {node}.";
+    unblock()
+        "Fix the problem. No restart is needed: Havre keeps trying by itself."
+        "Corrigez le problème. Aucun redémarrage n’est nécessaire : Havre réessaie de lui-même."
+        "Beheben Sie das Problem. Kein Neustart nötig: Havre versucht es von selbst weiter."
+        "Corrija el problema. No hace falta reiniciar: Havre sigue intentándolo automáticamente.";
     failover_off(node)
         "{node} is in sync, but automatic failover is disabled."
         "{node} est synchronisé, mais le basculement automatique est désactivé."
