@@ -104,10 +104,13 @@ pub struct AskedPaths {
     pub clients: Vec<Ipv4Addr>,
     /// The application's ports. Without any, the probe takes one to which a client is connected.
     pub ports: Vec<u16>,
+    /// Until a client is known, the last resort: a port at which hosts have asked in vain.
+    pub guessed_port: Option<u16>,
     /// The node at whose ports the probe knocks, with each of its addresses.
     pub knocked: Vec<(NodeId, IpAddr)>,
-    /// Whether the probe must fill in [`PathFinding::settings`].
-    pub wants_settings: bool,
+    /// Whether this node is blamed. The probe then fills in [`PathFinding::settings`], and tries
+    /// TCP if its pings get no reply.
+    pub seeks_repair: bool,
     /// The client that [`PathFinding::ping`] is about.
     pub pinged: Option<Ipv4Addr>,
 }
@@ -129,6 +132,9 @@ pub struct ClientHandshakes {
     pub lost: usize,
     /// One of them that has just asked.
     pub lost_client: Option<Ipv4Addr>,
+    /// Whether this node has never had a client, and a host of the site has just asked in vain once
+    /// more at a port where a program listens.
+    pub refuses_newcomers: bool,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -23,13 +23,15 @@ const PAUSE_MAX: Duration = Duration::from_mins(10);
 /// The first pause while no node serves any client, so that a retry interrupts nobody.
 const OUTAGE_PAUSE_MIN: Duration = Duration::from_mins(2);
 /// The longest pause while the nodes share a fault that spares some clients.
-const SHARED_PAUSE_MAX: Duration = Duration::from_hours(24);
+const SHARED_PAUSE_MAX: Duration = Duration::from_hours(1);
 /// The pauses begin anew after this much time without a failure.
 const MEMORY: Duration = Duration::from_hours(1);
 /// If the cause is shared, the node that has taken over fails within this time.
 const SPREADING: Duration = Duration::from_secs(45);
 /// A node serves other clients while it has done so this recently.
 const SERVICE_LIFE: Duration = Duration::from_secs(20);
+/// A host that is turned away asks again within this time, if it is a client.
+const NEWCOMER_LIFE: Duration = Duration::from_mins(2);
 
 impl ClientHandshakes {
     /// The firewall may be meant to shut hosts out. Therefore only former clients count, most of
@@ -90,6 +92,14 @@ impl FailingSpell {
         }
     }
 
+    const fn extend(&mut self, now: Instant) {
+        (self.last, self.probes) = (now, self.probes.saturating_add(1));
+    }
+
+    fn is_lasting(&self) -> bool {
+        self.probes >= PROBES_MIN && self.last >= self.first + LASTING
+    }
+
     fn is_partial(self) -> bool {
         self.served_at.is_some_and(|at| at + SERVICE_LIFE > self.last)
     }
@@ -109,12 +119,15 @@ pub(super) struct ClientBlame {
     /// How many spells a sign of a change has ended, and when the last one did.
     pardons: Option<(u32, Instant)>,
     shared: Option<SharedFault>,
+    /// The refusals since the daemons' start. They change only the verdict, because the hosts may
+    /// be no clients.
+    newcomers: Option<FailingSpell>,
 }
 
 impl ClientBlame {
     pub(super) fn asked(&self) -> AskedPaths {
         let pinged = self.spell.and_then(|it| it.lost_client);
-        AskedPaths { wants_settings: self.spell.is_some(), pinged, ..AskedPaths::default() }
+        AskedPaths { seeks_repair: self.spell.is_some(), pinged, ..AskedPaths::default() }
     }
 
     /// One lost client is enough if only this node `lacks_echo`, because its line is then good.
@@ -123,6 +136,10 @@ impl ClientBlame {
         let are_lost = handshakes.are_lost() || lacks_echo && handshakes.lost > 0;
         if handshakes.has_accepted && !are_lost {
             self.spell = None;
+        }
+        self.newcomers.take_if(|it| handshakes.has_accepted || now >= it.last + NEWCOMER_LIFE);
+        if handshakes.refuses_newcomers && !found.is_overloaded {
+            self.newcomers.get_or_insert(FailingSpell::begin(now)).extend(now);
         }
         let has_changed = self.spell.as_mut().is_some_and(|it| {
             it.has_path = it.lost_client.is_some() && found.ping >= PingResult::NearEcho;
@@ -135,7 +152,7 @@ impl ClientBlame {
         let lost_client = handshakes.lost_client.filter(|_| are_lost);
         if (lost_client.is_some() || handshakes.are_turned_away()) && !found.is_overloaded {
             let spell = self.spell.get_or_insert(FailingSpell::begin(now));
-            (spell.last, spell.probes) = (now, spell.probes.saturating_add(1));
+            spell.extend(now);
             spell.lost_client = spell.lost_client.or(lost_client);
         } else if has_changed {
             self.pardon_after_pause(now);
@@ -190,15 +207,17 @@ impl ClientBlame {
     }
 
     fn lasting(&self) -> Option<FailingSpell> {
-        self.spell.filter(|it| it.probes >= PROBES_MIN && it.last >= it.first + LASTING)
+        self.spell.filter(FailingSpell::is_lasting)
     }
 
     pub(super) fn cause(&self) -> Option<BlamedFor> {
         Some(self.lasting()?.lost_client.map_or(BlamedFor::Refusals, |_| BlamedFor::LostReplies))
     }
 
-    pub(super) fn serves_nobody(&self) -> bool {
-        self.lasting().is_some_and(|it| !it.is_partial())
+    /// Returns when this node has last failed its clients, unless it has served some of them.
+    pub(super) fn served_nobody_at(&self) -> Option<Instant> {
+        let spell = self.lasting().or(self.newcomers.filter(FailingSpell::is_lasting))?;
+        (!spell.is_partial()).then_some(spell.last)
     }
 
     /// Returns whether the node must not be tried yet. Trying it would interrupt the clients that
@@ -276,6 +295,16 @@ mod tests {
     }
 
     #[test]
+    fn hosts_that_were_never_served_change_the_verdict_while_they_ask_and_bar_nothing() {
+        let handshakes = ClientHandshakes { refuses_newcomers: true, ..Default::default() };
+        let (mut node, asking) = (BlamedNode::default(), PathFinding { handshakes, ..idle(0) });
+        let mut is_down_after =
+            |seconds, found| !node.run(seconds, found) && node.blame.served_nobody_at().is_some();
+        assert!(!is_down_after(8, asking) && is_down_after(8, asking));
+        assert!(is_down_after(100, idle(0)) && !is_down_after(20, idle(0)));
+    }
+
+    #[test]
     fn new_settings_end_the_blame_after_a_pause_that_doubles() {
         let mut node = BlamedNode::default();
         for pause in [20, 40, 80] {
@@ -315,13 +344,13 @@ mod tests {
         let mut node = BlamedNode::default();
         assert!(node.run(20, losing(1, 1, false)));
         node.blame.hear(Instant::ZERO + Duration::from_secs(node.seconds), 0, false);
-        assert!(node.run(2, losing(1, 1, false)) && node.blame.serves_nobody());
+        assert!(node.run(2, losing(1, 1, false)) && node.blame.served_nobody_at().is_some());
     }
 
     #[test]
     fn a_node_is_tried_ever_more_seldom_while_both_lose_only_some_clients() {
         let mut node = BlamedNode { are_others_bad: true, ..Default::default() };
-        for pause in [600, 640, 1_300, 2_620] {
+        for pause in [600, 640, 1_300, 2_620, 3_600, 3_600] {
             assert!(node.run(20, losing(2, 2, true)) && node.run(pause - 4, idle(0)), "{pause}");
             assert!(!node.run(4, idle(0)), "{pause}");
         }
@@ -345,7 +374,7 @@ mod tests {
                 node.run(20, PathFinding { ping: PingResult::Echo, ..losing(2, 2, is_partial) })
             );
             assert!(node.run(30, echoing));
-            assert_eq!(node.blame.serves_nobody(), !is_partial);
+            assert_eq!(node.blame.served_nobody_at().is_none(), is_partial);
             node.are_others_bad = true;
             assert_eq!(node.run(500, idle(0)), is_partial);
             node.are_others_bad = false;

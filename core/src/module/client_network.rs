@@ -36,7 +36,7 @@ use crate::{
     machine::Out,
     mutant::{self, Mutant},
     probe::{AskedHosts, AskedPaths, Finding, Probe, Repliers, ReplyDelay},
-    status::ClientSilence,
+    status::{ClientSilence, Phase, State},
     time::Instant,
     wire::message::{ClientReach, LinkQuality, ReachExtent},
 };
@@ -152,9 +152,10 @@ impl ClientNetworkProbes {
     ) {
         let of_partner = self.nodes.iter().filter(|(node, _)| Some(*node) == partner);
         let third_hosts = [comparison.own.third_host, comparison.named];
-        let learnt = comparison.own.paths.port.into_iter().chain(comparison.paths.named_port).min();
+        let (learnt, guessed_port) = comparison.paths.ports(comparison.own.paths);
         let paths = AskedPaths {
             ports: if self.ports.is_empty() { Vec::from_iter(learnt) } else { self.ports.clone() },
+            guessed_port,
             knocked: self.nodes.iter().copied().filter(|it| Some(it.0) == knocked).collect(),
             ..comparison.paths.asked()
         };
@@ -258,7 +259,8 @@ pub(super) struct ReachComparison {
 }
 
 impl ReachComparison {
-    pub(super) fn note(&mut self, now: Instant, reach: ProbedReach) {
+    pub(super) fn note(&mut self, now: Instant, shown: (State, Phase), reach: ProbedReach) {
+        self.paths.note_state(now, shown);
         let ProbedReach { repliers, lacks_third_hosts } = reach;
         let third_host = repliers.and_then(|it| it.third_host).or(self.own.third_host);
         self.own = ClientReach { extent: repliers.map(Repliers::extent), third_host, ..self.own };
@@ -320,7 +322,7 @@ impl ReachComparison {
             // Some clients get through for as long as some replies do.
             _ if self.own.link == LinkQuality::Lossy && self.late_replies as u8 != 0 => None,
             _ if self.lacked.is_some() => Some(ClientSilence::ThisNode),
-            None if self.paths.blame.serves_nobody() => Some(ClientSilence::Blocked),
+            None if self.paths.serves_nobody() => Some(ClientSilence::Blocked),
             None if self.is_alone && lacks_gateway => Some(ClientSilence::Gateway),
             None => is_silent.then_some(ClientSilence::AllNodes),
             Some(cut) => (cut.rival > self.own.extent && (is_silent || cut.probes >= SILENCES_MIN))
@@ -496,7 +498,8 @@ mod tests {
                     PathFinding { gateway: Some(gateway), handshakes, ..Default::default() };
                 let third_host = Some(Ipv4Addr::LOCALHOST);
                 let repliers = Some(Repliers { third_host, paths, ..Default::default() });
-                comparison.note(now, ProbedReach { repliers, lacks_third_hosts: false });
+                let reach = ProbedReach { repliers, lacks_third_hosts: false };
+                comparison.note(now, (State::Prim, Phase::Ready), reach);
                 comparison.compare(now, [comparison.own].into_iter(), None);
                 assert!(!comparison.seems_cut_off());
             }

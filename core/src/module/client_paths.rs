@@ -20,6 +20,7 @@ use crate::{
     ids::NodeId,
     mutant::{self, Mutant},
     probe::{AskedPaths, PathFinding, PingResult},
+    status::{Phase, State},
     time::Instant,
     wire::message::{ClientPaths, ClientReach, ClientRoutes, PortKnock},
 };
@@ -102,8 +103,12 @@ pub(super) struct PathComparison {
     disputed: Option<Ipv4Addr>,
     /// The client that this node has last known.
     client: Option<Ipv4Addr>,
-    /// The lowest port that another node has learnt.
-    pub(super) named_port: Option<u16>,
+    /// The lowest port that another node has learnt from a client, and the lowest that one guesses.
+    named_port: Option<u16>,
+    guessed_port: Option<u16>,
+    /// When the application was last found not to run here, and when last to be starting.
+    idle_at: Option<Instant>,
+    starting_at: Option<Instant>,
     /// The last finding of this node's probe.
     found: PathFinding,
     knock: Option<HeardKnock>,
@@ -124,6 +129,14 @@ pub(super) struct PathComparison {
 }
 
 impl PathComparison {
+    /// Returns the application's port as the nodes have learnt it, and as they guess it.
+    pub(super) fn ports(&self, own: ClientPaths) -> (Option<u16>, Option<u16>) {
+        match self.client {
+            Some(_) => (own.port.into_iter().chain(self.named_port).min(), None),
+            None => (None, self.named_port.or(self.guessed_port).or(own.port)),
+        }
+    }
+
     /// Returns what the next probe must find out, apart from the ports.
     pub(super) fn asked(&self) -> AskedPaths {
         AskedPaths {
@@ -151,7 +164,29 @@ impl PathComparison {
         self.are_pings_blocked &= !has_echo && found.handshakes.lost == 0;
     }
 
-    pub(super) fn note(&mut self, now: Instant, own: &mut ClientPaths, found: PathFinding) {
+    pub(super) fn note_state(&mut self, now: Instant, (state, phase): (State, Phase)) {
+        let is_primary = matches!(state, State::Alone | State::Prim | State::Up);
+        self.idle_at = (!is_primary || phase != Phase::Ready).then_some(now).or(self.idle_at);
+        self.starting_at =
+            (is_primary && phase != Phase::Ready).then_some(now).or(self.starting_at);
+    }
+
+    /// Failures from before the application's start do not count, because it may be a retry.
+    pub(super) fn serves_nobody(&self) -> bool {
+        let since = self.idle_at.map(|at| at + REPORT_DELAY);
+        self.blame.served_nobody_at().is_some_and(|at| Some(at) >= since)
+    }
+
+    pub(super) fn note(&mut self, now: Instant, own: &mut ClientPaths, mut found: PathFinding) {
+        // A start script may keep clients out while it tries settings.
+        found.is_overloaded |= self.starting_at.is_some_and(|at| now < at + REPORT_DELAY);
+        // The clients of another node may be idle, so the knocks must then confirm the refusals.
+        found.handshakes.refuses_newcomers &=
+            self.client.is_none() || self.knock.is_some_and(|it| it.open == 0);
+        if self.client.is_none() && self.named.is_some() {
+            // The port of another node's client replaces a guess.
+            found.port = self.named_port.or(found.port);
+        }
         self.note_echo(found);
         self.found = found;
         self.client = found.client.or(self.named).or(self.client);
@@ -222,7 +257,10 @@ impl PathComparison {
         };
         let lacks_echo = better.is_some() && better == own.paths.client;
         self.lacks_echo_since = since(self.lacks_echo_since, lacks_echo, now);
-        self.named_port = others.iter().filter_map(|it| it.paths.port).min();
+        [self.named_port, self.guessed_port] = [true, false].map(|has_client| {
+            let alike = others.iter().filter(|it| it.paths.client.is_some() == has_client);
+            alike.filter_map(|it| it.paths.port).min()
+        });
         let differences = || others.iter().filter_map(|it| difference(own, *it));
         self.deficit = differences().find(|it| it.0.is_lt()).map(|it| it.1);
         self.worse_since = since(self.worse_since, self.deficit.is_some(), now);
@@ -307,9 +345,44 @@ mod tests {
         // A firewall that rejects with a reset looks open to the knocks.
         assert_eq!(run(paths, 130, 1, refusing), Some(PathDeficit::Ports));
         assert_eq!(run(paths, 700, 1, idle), Some(PathDeficit::Ports));
-        assert_eq!((run(paths, 740, 1, idle), paths.blame.serves_nobody()), (None, true));
-        assert_eq!((run(paths, 742, 1, accepted), paths.blame.serves_nobody()), (None, false));
+        assert_eq!((run(paths, 740, 1, idle), paths.serves_nobody()), (None, true));
+        assert_eq!((run(paths, 742, 1, accepted), paths.serves_nobody()), (None, false));
         assert_eq!(run(paths, 780, 0, idle), Some(PathDeficit::Ports));
+    }
+
+    #[test]
+    fn only_failures_after_the_start_of_the_application_count() {
+        let handshakes = ClientHandshakes { refused: 1, is_refusing: true, ..Default::default() };
+        let refusing = PathFinding { handshakes, ..Default::default() };
+        let mut paths = PathComparison::default();
+        let mut is_down_after = |state, seconds: std::ops::RangeInclusive<u64>| {
+            for second in seconds.step_by(2) {
+                paths.note_state(Instant::ZERO + Duration::from_secs(second), state);
+                run(&mut paths, second, 1, refusing);
+            }
+            (paths.serves_nobody(), paths.blame.cause().is_some())
+        };
+        let [starting, ready] = [Phase::Transient, Phase::Ready].map(|it| (State::Alone, it));
+        assert_eq!(is_down_after(starting, 2..=60), (false, false));
+        assert_eq!(is_down_after(ready, 62..=80), (true, true));
+        assert_eq!(is_down_after((State::Second, Phase::Ready), 82..=90), (false, true));
+        assert_eq!(is_down_after(ready, 92..=94), (false, true));
+        assert_eq!(is_down_after(ready, 96..=96), (true, true));
+    }
+
+    #[test]
+    fn the_port_of_a_client_replaces_a_lower_one_that_was_guessed() {
+        let (mut paths, mut own, now) = (PathComparison::default(), reach(), Instant::ZERO);
+        let guess = PathFinding { port: Some(111), ..Default::default() };
+        paths.note(now, &mut own.paths, guess);
+        assert_eq!(paths.ports(own.paths), (None, Some(111)));
+        let (client, routes) = (Some(Ipv4Addr::LOCALHOST), ClientRoutes::All);
+        let served = ClientPaths { client, routes, port: Some(6_379), ..own.paths };
+        paths.compare(now, own, &[ClientReach { paths: served, ..own }]);
+        paths.note(now, &mut own.paths, guess);
+        let guessing = ClientPaths { port: guess.port, ..reach().paths };
+        paths.compare(now, own, &[ClientReach { paths: guessing, ..own }]);
+        assert_eq!(paths.ports(own.paths), (Some(6_379), None));
     }
 
     #[test]

@@ -165,7 +165,7 @@ impl FarmModule {
 
     /// Takes effect with the next heartbeat of another member.
     pub fn note_client_reach(&mut self, now: Instant, reach: ProbedReach) {
-        self.clients.note(now, reach);
+        self.clients.note(now, self.shown(), reach);
     }
 
     /// The members knock at each other's ports in a ring.

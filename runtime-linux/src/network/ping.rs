@@ -8,7 +8,7 @@
 use std::{
     cell::Cell,
     io,
-    net::{IpAddr, Ipv4Addr, SocketAddr},
+    net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4},
     os::fd::OwnedFd,
     time::{Duration, Instant},
 };
@@ -17,9 +17,10 @@ use havre_core::probe::PingResult;
 use havre_runtime::network::cluster::random;
 use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
+    io::Errno,
     net::{
-        AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, ipproto, recvfrom, sendto,
-        socket_with,
+        AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, connect, ipproto, recvfrom,
+        sendto, socket_with,
     },
 };
 
@@ -33,6 +34,8 @@ const REPLY_V4: u8 = 0;
 const BOUNCES_V4: [u8; 2] = [3, 11];
 const REQUEST_V6: u8 = 128;
 const REPLY_V6: u8 = 129;
+/// The port of the service "discard", which is closed on nearly every host.
+const DISCARD_PORT: u16 = 9;
 
 /// Returns whether any of these hosts replies within `limit`. Blocks until one replies or `limit`
 /// has passed.
@@ -52,6 +55,37 @@ pub fn trace(target: Ipv4Addr, near: &[Ipv4Addr], limit: Duration) -> PingResult
         false if probe.has_bounced.get() => PingResult::Bounced,
         false if near.iter().any(EchoTarget::answered) => PingResult::NearEcho,
         false => PingResult::Silent,
+    }
+}
+
+/// Like [`trace`], but a host that ignores pings may also reply by refusing a connection.
+pub fn trace_with_tcp(target: Ipv4Addr, near: &[Ipv4Addr], limit: Duration) -> PingResult {
+    let own = ConnectionAttempt::begin(target);
+    let others = Vec::from_iter(near.iter().filter_map(|it| ConnectionAttempt::begin(*it)));
+    match trace(target, near, limit) {
+        // A router's error can look like the host's refusal.
+        PingResult::Bounced => PingResult::Bounced,
+        _ if own.is_some_and(|it| it.is_answered()) => PingResult::Echo,
+        PingResult::Silent if others.iter().any(ConnectionAttempt::is_answered) => {
+            PingResult::NearEcho
+        }
+        other => other,
+    }
+}
+
+struct ConnectionAttempt(OwnedFd, SocketAddrV4);
+
+impl ConnectionAttempt {
+    fn begin(host: Ipv4Addr) -> Option<Self> {
+        let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
+        let socket = socket_with(AddressFamily::INET, SocketType::STREAM, flags, None).ok()?;
+        let target = SocketAddrV4::new(host, DISCARD_PORT);
+        (connect(&socket, &target) == Err(Errno::INPROGRESS)).then_some(Self(socket, target))
+    }
+
+    /// A second `connect` returns the result of the first.
+    fn is_answered(&self) -> bool {
+        matches!(connect(&self.0, &self.1), Ok(()) | Err(Errno::CONNREFUSED))
     }
 }
 

@@ -194,13 +194,18 @@ impl DirectEngine<'_> {
             false => has_second && replies(HostId::R),
         };
         let serves = self.has_clients(host);
-        let connected = [first, second].into_iter().filter(|_| serves);
+        // A firewall that has been there since the daemons' start has let them learn no client.
+        let knows_nobody = paths.clients.is_empty() && self.has_firewall(host);
+        let connected = [first, second].into_iter().filter(|_| serves && !knows_nobody);
         let client = paths.clients.iter().copied().chain(connected).find(reaches);
         let is_asked = serves && replies(HostId::C);
         let is_lost =
             is_asked && !self.has_firewall(host) && !self.net.carries_tcp(host, HostId::C);
         let is_connected =
             self.net.carries_tcp(HostId::C, host) && self.net.carries_tcp(host, HostId::C);
+        let is_refusing = is_asked && !is_connected && !knows_nobody;
+        // With every fourth seed, a client that ignores pings refuses connections.
+        let is_probed = self.gets_echoes(host) || paths.seeks_repair && self.seed % 4 == 1;
         let knock = paths.knocked.iter().find_map(|&(node, addr)| {
             let other = self.plan.setup.nodes().into_iter().find(|it| ip_of(*it) == addr)?;
             replies(other).then_some(PortKnock { node, open: (!self.has_firewall(other)).into() })
@@ -213,17 +218,18 @@ impl DirectEngine<'_> {
             knock,
             handshakes: ClientHandshakes {
                 has_accepted: is_asked && is_connected,
-                former: 1,
-                refused: usize::from(is_asked && !is_connected),
-                is_refusing: is_asked && !is_connected,
+                former: usize::from(!knows_nobody),
+                refused: is_refusing.into(),
+                is_refusing,
                 // With every third seed, a neighbour of the nodes keeps its connection.
                 serves_others: is_lost && self.seed.is_multiple_of(3),
                 lost: is_lost.into(),
                 lost_client: is_lost.then_some(first),
+                refuses_newcomers: is_asked && knows_nobody,
             },
             is_overloaded: false,
-            settings: paths.wants_settings.then_some(self.has_firewall(host).into()),
-            ping: match paths.pinged == Some(first) && is_connected && self.gets_echoes(host) {
+            settings: paths.seeks_repair.then_some(self.has_firewall(host).into()),
+            ping: match paths.pinged == Some(first) && is_connected && is_probed {
                 // With every other seed, the client ignores pings, and only its router replies.
                 true if self.seed.is_multiple_of(2) => PingResult::NearEcho,
                 true => PingResult::Echo,

@@ -111,7 +111,7 @@ impl Mirror {
     }
 
     pub fn note_client_reach(&mut self, now: Instant, reach: ProbedReach) {
-        self.clients.note(now, reach);
+        self.clients.note(now, self.shown(), reach);
         self.compare_client_reach(now);
     }
 

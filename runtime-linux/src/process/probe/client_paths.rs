@@ -13,7 +13,9 @@ use std::{
 };
 
 use havre_core::{
-    probe::{AskedHosts, ClientHandshakes, PathFinding, PingResult, Repliers, ReplyDelay},
+    probe::{
+        AskedHosts, AskedPaths, ClientHandshakes, PathFinding, PingResult, Repliers, ReplyDelay,
+    },
     wire::message::PortKnock,
 };
 use havre_runtime::network::knock;
@@ -54,7 +56,7 @@ pub(super) struct ProbedPaths {
     replies: BTreeMap<Ipv4Addr, (Instant, [u8; 6])>,
     /// The gateway that was last asked, with the time and the result.
     gateway: Option<(Ipv4Addr, Instant, ReplyDelay)>,
-    listen_drops: Option<u64>,
+    queue_drops: Option<u64>,
     overloaded_at: Option<Instant>,
 }
 
@@ -150,7 +152,34 @@ fn count_handshakes(asked: &AskedHosts, seen: &Handshakes, ports: &[u16]) -> Cli
         serves_others: is_refusing && established(asked).iter().any(|it| !clients.contains(&it.1)),
         lost: BTreeSet::from_iter(lost().map(|((_, client), _)| *client)).len(),
         lost_client: lost().find(|(_, it)| is_recent(it.asked)).map(|((_, client), _)| *client),
+        refuses_newcomers: refused_port(asked, seen).is_some_and(|it| ports.contains(&it)),
     }
+}
+
+/// Returns a listening port at which a private address keeps asking in vain, while this node has
+/// never had a client. A public address may be a scanner's.
+fn refused_port(asked: &AskedHosts, seen: &Handshakes) -> Option<u16> {
+    if seen.values().any(|it| it.completed.is_some()) {
+        return None;
+    }
+    let refused = seen.iter().filter(|((server, host), it)| {
+        host.is_private()
+            && it.requests >= REQUESTS_MIN
+            && is_within(it.failed, HANDSHAKE_LIFE)
+            && tcp_reset::is_listening(*server)
+    });
+    let port = refused.max_by_key(|(_, it)| it.requests)?.0.0.port();
+    established(asked).is_empty().then_some(port)
+}
+
+/// Returns the host that has last asked in vain.
+fn latest_failed(seen: &Handshakes, ports: &[u16]) -> Option<Ipv4Addr> {
+    let failures = seen.iter().filter(|((server, _), it)| {
+        is_within(it.failed, STRANDED_LIFE)
+            && it.failed > it.completed
+            && ports.contains(&server.port())
+    });
+    failures.max_by_key(|(_, it)| it.failed).map(|((_, client), _)| *client)
 }
 
 /// Returns a number that changes with the gateways, and with the rules of nftables, on which
@@ -215,15 +244,20 @@ fn routers_near(end: OwnEnd<'_>, client: Ipv4Addr) -> Vec<Ipv4Addr> {
     usual.filter(|_| client.is_private() && is_routed(client)).collect()
 }
 
-fn ping_client(end: OwnEnd<'_>, client: Ipv4Addr) -> PingResult {
-    ping::trace(client, &routers_near(end, client), REPLY_LIMIT * 2)
+/// Connections to clients may alert an intrusion detection, so only a blamed node tries them.
+fn ping_client(end: OwnEnd<'_>, asked: &AskedPaths, client: Ipv4Addr) -> PingResult {
+    let trace = if asked.seeks_repair { ping::trace_with_tcp } else { ping::trace };
+    trace(client, &routers_near(end, client), REPLY_LIMIT * 2)
 }
 
-/// Returns how many connections this network namespace has dropped at listening sockets.
-fn listen_drops() -> Option<u64> {
+/// Returns how many connections this network namespace has dropped because a queue was full.
+/// `ListenDrops` would also count those for whose acceptance there is no route.
+fn queue_drops() -> Option<u64> {
     let text = std::fs::read_to_string("/proc/thread-self/net/netstat").ok()?;
     let mut lines = text.lines().filter(|it| it.starts_with("TcpExt:")).map(str::split_whitespace);
-    lines.next()?.zip(lines.next()?).find(|(name, _)| *name == "ListenDrops")?.1.parse().ok()
+    let counters = lines.next()?.zip(lines.next()?);
+    let drops = counters.filter(|it| matches!(it.0, "ListenOverflows" | "TCPReqQFullDrop"));
+    drops.map(|it| it.1.parse::<u64>().ok()).sum()
 }
 
 /// Returns how many of the ports of the machine at `ip` and `mac` accept or refuse a connection.
@@ -275,7 +309,8 @@ impl ProbedPaths {
             let (hosts, used): (Vec<_>, Vec<_>) =
                 latest_clients(netlink, end, asked, &seen)?.into_iter().unzip();
             if ports.is_empty() {
-                ports.extend(used.first());
+                let guessed = || refused_port(asked, &seen).or(paths.guessed_port);
+                ports.extend(used.first().copied().or_else(guessed));
             }
             if client.is_none() {
                 let hosts = Vec::from_iter(hosts.into_iter().filter(|it| !known.contains(it)));
@@ -288,13 +323,7 @@ impl ProbedPaths {
         }
 
         let handshakes = count_handshakes(asked, &seen, &ports);
-        let failures = seen.iter().filter(|((server, _), it)| {
-            is_within(it.failed, STRANDED_LIFE)
-                && it.failed > it.completed
-                && ports.contains(&server.port())
-        });
-        let latest = failures.max_by_key(|(_, it)| it.failed).map(|((_, client), _)| *client);
-        let stranded_client = self.lacked(netlink, end, latest)?;
+        let stranded_client = self.lacked(netlink, end, latest_failed(&seen, &ports))?;
         let mut knock = None;
         let knocked = paths.knocked.iter().find(|it| (end.is_other)(&it.1) && repliers.has_node);
         if let Some(&(node, IpAddr::V4(ip))) = knocked.filter(|_| !ports.is_empty()) {
@@ -312,9 +341,9 @@ impl ProbedPaths {
             knock,
             handshakes,
             is_overloaded: self.is_overloaded(),
-            settings: paths.wants_settings.then(|| network_settings(netlink)).transpose()?,
+            settings: paths.seeks_repair.then(|| network_settings(netlink)).transpose()?,
             gateway,
-            ping: pinged.map_or(PingResult::Silent, |it| ping_client(end, it)),
+            ping: pinged.map_or(PingResult::Silent, |it| ping_client(end, paths, it)),
         })
     }
 
@@ -349,8 +378,8 @@ impl ProbedPaths {
     }
 
     fn is_overloaded(&mut self) -> bool {
-        let before = std::mem::replace(&mut self.listen_drops, listen_drops());
-        if before.is_some() && before != self.listen_drops {
+        let before = std::mem::replace(&mut self.queue_drops, queue_drops());
+        if before.is_some() && before != self.queue_drops {
             self.overloaded_at = Some(Instant::now());
         }
         self.overloaded_at.is_some_and(|at| at.elapsed() < OVERLOAD_LIFE)
@@ -410,10 +439,7 @@ mod tests {
         process::Command,
     };
 
-    use havre_core::{
-        ids::NodeId,
-        probe::{AskedPaths, Finding},
-    };
+    use havre_core::{ids::NodeId, probe::Finding};
     use havre_harness::need;
     use rustix::thread::{UnshareFlags, gettid, move_into_link_name_space};
 
@@ -484,8 +510,9 @@ mod tests {
                 named_client,
                 clients,
                 ports,
+                guessed_port: None,
                 knocked,
-                wants_settings: true,
+                seeks_repair: true,
                 pinged: named_client,
             },
         });
@@ -559,6 +586,25 @@ mod tests {
     }
 
     #[test]
+    fn a_routing_rule_that_has_shut_every_client_out_is_noticed_and_is_no_overload() {
+        need::root();
+        need::programs(&["ip", "nsenter"]);
+        namespace::on_own_thread(|| {
+            namespace::unshare(UnshareFlags::NEWNET).expect("root may create a network");
+            let (other, _listener) = make_other();
+            let _server = TcpListener::bind("0.0.0.0:81").expect("the port is free");
+            shell("ip rule add iif lo ipproto tcp sport 81 prohibit");
+            let (server, limit) = (([10, 1, 0, 100], 81).into(), Duration::from_millis(50));
+            let found = (0..10).find_map(|_| {
+                in_other(&other, || drop(TcpStream::connect_timeout(&server, limit)));
+                Some(probe(None, &[])).filter(|it| it.handshakes.refuses_newcomers)
+            });
+            let found = found.expect("the requests count");
+            assert_eq!((found.port, found.is_overloaded), (Some(81), false));
+        });
+    }
+
+    #[test]
     fn a_ping_that_a_router_bounces_or_answers_differs_from_one_that_is_lost() {
         need::root();
         need::programs(&["ip", "nsenter", "nft"]);
@@ -566,14 +612,16 @@ mod tests {
             namespace::unshare(UnshareFlags::NEWNET).expect("root may create a network");
             let (other, _listener) = make_other();
             in_other(&other, || shell("ip addr add 10.2.0.254/32 dev far"));
-            for (verdict, ping) in [
+            for (rule, ping) in [
+                ("icmp type echo-request drop", PingResult::Echo),
                 ("ip daddr 10.2.0.5 drop", PingResult::NearEcho),
-                ("drop", PingResult::Silent),
-                ("ip daddr 10.2.0.5 reject with icmp type net-unreachable", PingResult::Bounced),
+                ("tcp dport 9 drop", PingResult::Silent),
+                ("ip daddr 10.2.0.254 icmp type echo-request accept", PingResult::NearEcho),
+                ("ip daddr 10.2.0.5 reject", PingResult::Bounced),
             ] {
                 let rules = format!(
                     "nft 'add table t; add chain t c {{ type filter hook input priority 0; }};
-                        insert rule t c icmp type echo-request {verdict}'"
+                        insert rule t c {rule}'"
                 );
                 in_other(&other, || shell(&rules));
                 assert_eq!(probe(Some(Ipv4Addr::new(10, 2, 0, 5)), &[80]).ping, ping);
