@@ -2,8 +2,8 @@
 # Remembers where the application has last used its data, so that no node opens an abandoned copy.
 # settings.sh sources this file. docs/adr/0034-vital-settings.md has the rules and their reasons.
 #
-# The *record* is a replicated file with these lines:
-#   note :edition N            counts the changes of the record
+# The *record* is a replicated file with these lines, of which the last one of each name counts:
+#   note :edition N            counts the changes of the record; N-TEXT marks an appended one
 #   note :state STATE          running, or stopped
 #   note :node NAME            the node that has served last
 #   data NAME PLACE            the setting NAME was last in effect with this value
@@ -21,7 +21,8 @@ record_file() {
 # Reads as the application's user, who could otherwise use a link to make root copy a secret.
 replicated_record() (
     file=$(record_file)
-    ! [ -f "$file" ] || as_owner_of "${file%/*}/." cat -- "$file"
+    ! [ -f "$file" ] || as_owner_of "${file%/*}/." cat -- "$file" | tr -d '\0' | tac |
+        awk 'NF > 1 && !seen[$2]++' | tac
 )
 
 next_edition() {
@@ -43,8 +44,7 @@ place_record() {
 # counts only for the very next start. It is no move if the application runs, or if this node merely
 # still has its old setting.
 with_moves() {
-    { place_record && say -- && cat; } | RECORD=$(record_file) awk '
-        { value = $0; sub(/^[^ ]+ [^ ]+ ?/, "", value) }
+    { place_record && say -- && cat; } | awk '{ value = $0; sub(/^[^ ]+ [^ ]+ ?/, "", value) }
         !pass { old[$2] = value; next }
         $0 == "--" { pass++; next }
         pass == 1 { used[$2] = value; next }
@@ -52,8 +52,7 @@ with_moves() {
         { warning = "warning: the current data are in " used[$2] }
         used[":state"] != "stopped" || old[$2] == value && old["move:" $2] != used[":edition"] {
             print warning ", so this node uses " value " only after the other one has. If neither " \
-                "node accepts the move, stop the module on both, and repeat this command. If the " \
-                "other node is lost, first delete " ENVIRON["RECORD"] | "cat >&2"
+                "node accepts the move, stop the module on both, and repeat this command" | "cat >&2"
             print "data " $2 " " (used[":state"] == "stopped" || old[$2] != value ? used[$2] : value)
             next
         }
@@ -80,19 +79,39 @@ drop_empty_moves() {
 # Puts the lines of the input into the record.
 update_record() (
     [ -e "$ACCEPTED" ] && [ -n "$(record_file)" ] || exit 0
-    old=$(place_record | grep -v '^note :edition ')
+    old=$(place_record | grep -v '^note :edition ' | LC_ALL=C sort)
     new=$({ say "$old" && cat; } | awk '$1 == "data" { delete line["outside:" $2] }
         NF > 1 { line[$2] = $0 }
         END { for (name in line) print line[name] }' | LC_ALL=C sort)
-    if [ "$new" = "$old" ]; then
+    if [ "$new" = "$old" ] && { [ -e "$ATTEMPT" ] || ! has_appended_notes; }; then
         send_record
         exit
     fi
+    ! [ -e "$ATTEMPT" ] || ! append_notes "$old" "$new" || exit 0
     new=$(say "$new" && say "note :edition $(next_edition)")
     : | write_durably "$OWN_RECORD.unsent"
     say "$new" | write_durably "$OWN_RECORD"
     publish_record "$new"
 )
+
+# Changes the record from $1 to $2 without a sync, if only the state and the node differ. A sync
+# would outdate the other node, although the start may fail. Such a change may get lost, so its
+# edition must never come about again.
+append_notes() {
+    set -- "$(say "$2" | grep -vxF -e "$1")" "$(record_file)"
+    [ -s "$2" ] && ! [ -e "$OWN_RECORD.unsent" ] && ! say "$1" | grep -qv '^note :' || return
+    # shellcheck disable=SC2016 # for the inner shell
+    printf '\n%s\nnote :edition %s\n' "$1" "$(next_edition)-$(uname -n)-$(date +%s%N)" |
+        as_owner_of "${2%/*}/." sh -c 'cat >>"$0"' "$2"
+}
+
+has_appended_notes() {
+    replicated_record | grep -q '^note :edition .*-'
+}
+
+note_start() {
+    ! has_appended_notes || update_record </dev/null
+}
 
 # Replaces a deleted record with this node's copy, unless `module config` is newer.
 restore_record() {
@@ -103,12 +122,7 @@ restore_record() {
 
 # Puts the lines of the input into the record, for an application that runs on this node.
 note_use() {
-    { cat && say 'note :state running' && { is_lone_attempt || say "note :node $(uname -n)"; }; } |
-        update_record
-}
-
-note_start() {
-    [ -z "$(place_record)" ] || note_use </dev/null
+    { cat && say 'note :state running' && say "note :node $(uname -n)"; } | update_record
 }
 
 # Notes where the application uses its data now.
@@ -116,9 +130,7 @@ note_places() {
     vital_settings | grep '^data ' | note_use
 }
 
-# A start that has failed without the other node only takes back a note that it has made itself.
 note_stop() {
-    ! is_lone_attempt || [ -n "$(find "$OWN_RECORD" -newer "$ATTEMPT" 2>/dev/null)" ] || return 0
     say 'note :state stopped' | update_record
 }
 

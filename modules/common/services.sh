@@ -84,13 +84,6 @@ repair_refused_copy() {
         >/dev/null 2>&1 &
 }
 
-# Succeeds during a start without the other node. The first sync of a replicated file outdates that
-# node's copy, and it could then not take over if the start fails and this node dies.
-is_lone_attempt() {
-    [ -e "$ATTEMPT" ] && in_time "${SAFEBIN:-}/havre" state --json 2>/dev/null | tr -d ' \n' |
-        grep -q '"peers":\[{[^}]*"alive":false'
-}
-
 in_order() {
     items_of "${SERVICES:-}"
 }

@@ -346,27 +346,27 @@ fn redis_starts_on_a_base_that_only_the_tool_rejects_although_no_private_server_
     assert_notes("redis", &[REDIS_LOG, steps].join("\n"), "20, 21");
 }
 
-/// `attempt` notes whether a start that fails changes the data, while the other node is $1.
-const FAILING_START: &str = r#"export SAFEBIN=$TOP; printf '%s\n' '#!/bin/sh' \
-        'echo "{\"peers\": [{\"name\": \"b\", \"alive\": $IS_ALIVE}]}"' >havre
-    chmod +x havre; record=data/.havre-data-places
-    files() { find data -type f -printf '%p %T@\n' | sort; }
+/// `attempt` notes what a start that fails has synced or changed among the data, and the state.
+const FAILING_START: &str = r#"record=data/.havre-data-places
+    mkdir spy; echo 'echo "$@" >>"$TOP/tmp/synced"; exec /bin/sync "$@"' >spy/sync
+    chmod +x spy/sync
+    files() { find data -type f ! -path $record -printf '%p %T@\n' | sort; stat -c %i $record; }
     attempt() {
-        export IS_ALIVE="$1"; files >before
-        FAILS=yes "$BIN/start_prim"; "$BIN/stop_prim"; files | diff before - && note same ||
-            note $(sed -n 's/^note :state //p' $record)
+        files >before; install -m 666 /dev/null tmp/synced
+        (PATH=$TOP/spy:$PATH; FAILS=yes "$BIN/start_prim"; "$BIN/stop_prim")
+        note $(files | diff before -; grep "$TOP/data" tmp/synced
+            sed -n 's/^note :state //p' $record | tail -n 1)
     }
     "$BIN/start_prim"; check; write; kill -KILL "$(cat pid)"; "$BIN/stop_prim" force
     sed -i 's/^note :node .*/note :node b/' $record
-    attempt false; "$BIN/start_prim"; note $(grep -c "^note :node $(uname -n)" $record)
-    "$BIN/stop_prim" force; attempt true; attempt false"#;
+    attempt; "$BIN/start_prim"; note $(grep -c -e '^note :' $record); "$BIN/stop_prim"; attempt"#;
 
 #[test]
-fn a_start_that_fails_after_a_crash_without_the_other_node_writes_nothing() {
+fn a_start_that_fails_syncs_nothing_that_would_outdate_the_other_node() {
     let redis = r#"echo "$admin" >>etc/redis.conf; write() { ask set key value; }"#;
     let mariadb = "write() { PASSWORD= ask 'create database shop'; }";
     for (module, write) in [("redis", redis), ("mariadb", mariadb)] {
-        assert_notes(module, &[write, FAILING_START].join("\n"), "same, 1, stopped, stopped");
+        assert_notes(module, &[write, FAILING_START].join("\n"), "stopped, 3, stopped");
     }
 }
 
