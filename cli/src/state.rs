@@ -247,6 +247,9 @@ fn next_step(module: &ModuleStatus) -> String {
         );
     }
     match module.reason_code() {
+        _ if module.checks.restart_limit.retry_at.is_some() => {
+            format!("see `havre log -m {name}` and fix the cause; Havre will try again by itself")
+        }
         ReasonCode::Stopped
         | ReasonCode::StoppedByForce
         | ReasonCode::DaemonStarted

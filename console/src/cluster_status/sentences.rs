@@ -153,11 +153,8 @@ fn refined_finding(
         VerdictCause::Trouble { problem, .. } if *problem == ClientSilence::Blocked.problem() => {
             remedy = cause_words::unblock(l);
         }
-        VerdictCause::StartFailed { node, .. }
-            if verdict.serving.is_empty()
-                && status(node).is_some_and(|it| it.checks.restart_limit.retry_at.is_some()) =>
-        {
-            remedy = cause_words::havre_retries(l, node);
+        VerdictCause::StartFailed { node, .. } if verdict.serving.is_empty() => {
+            remedy = status(node).and_then(|it| unattended_remedy(l, node, it)).unwrap_or(remedy);
         }
         _ => {}
     }
@@ -199,6 +196,16 @@ fn with_lost_server(l: Language, cause: &VerdictCause, remedy: String) -> String
         VerdictCause::Trouble { .. } => wait_words::start_other(l),
         VerdictCause::Impeded { .. } => format!("{remedy} {}", wait_words::start_other(l)),
         _ => remedy,
+    }
+}
+
+/// Advises no start by hand if Havre will retry. That shows only when a failback has ended.
+fn unattended_remedy(l: Language, node: &str, status: &ModuleStatus) -> Option<String> {
+    match status.checks.restart_limit.retry_at {
+        Some(_) => Some(cause_words::havre_retries(l, node)),
+        None => {
+            (status.reason_code() == ReasonCode::Failback).then(|| cause_words::fix_cause(l, node))
+        }
     }
 }
 

@@ -144,6 +144,11 @@ words! {
         "Havre startet sie dort erneut. Prüfen Sie das Protokoll von {node} und beheben Sie die \
          Ursache."
         "Havre volverá a iniciarla allí. Consulte el registro de {node} y corrija la causa.";
+    fix_cause(node)
+        "Check the log of {node} and fix the cause."
+        "Consultez le journal de {node} et corrigez la cause."
+        "Prüfen Sie das Protokoll von {node} und beheben Sie die Ursache."
+        "Consulte el registro de {node} y corrija la causa.";
     read_log(node)
         "Check the log of {node}, fix the cause, then start the application there again."
         "Consultez le journal de {node}, corrigez la cause, puis redémarrez l’application sur ce \
