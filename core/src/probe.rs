@@ -108,8 +108,8 @@ pub struct AskedPaths {
     pub guessed_port: Option<u16>,
     /// The node at whose ports the probe knocks, with each of its addresses.
     pub knocked: Vec<(NodeId, IpAddr)>,
-    /// Whether this node is blamed. The probe then fills in [`PathFinding::settings`], and tries
-    /// TCP if its pings get no reply.
+    /// Whether this node is blamed. The probe then fills in [`PathFinding::settings`] and
+    /// [`PathFinding::connection`].
     pub seeks_repair: bool,
     /// The client that [`PathFinding::ping`] is about.
     pub pinged: Option<Ipv4Addr>,
@@ -132,9 +132,9 @@ pub struct ClientHandshakes {
     pub lost: usize,
     /// One of them that has just asked.
     pub lost_client: Option<Ipv4Addr>,
-    /// Whether this node has never had a client, and a host of the site has just asked in vain once
-    /// more at a port where a program listens.
-    pub refuses_newcomers: bool,
+    /// How many hosts of the site keep asking in vain at a port where a program listens, while this
+    /// node has never had a client.
+    pub refused_newcomers: usize,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -154,6 +154,8 @@ pub struct PathFinding {
     /// A number that changes with this node's firewall and gateways.
     pub settings: Option<u64>,
     pub ping: PingResult,
+    /// The same for a TCP connection. The nodes do not compare it, because only some try one.
+    pub connection: PingResult,
     /// How the gateway to the first client has replied, if that client has one.
     pub gateway: Option<ReplyDelay>,
 }

@@ -63,7 +63,7 @@ struct FailingSpell {
     /// A client whom the replies have not reached, and what has then become of a ping.
     lost_client: Option<Ipv4Addr>,
     first_ping: Option<PingResult>,
-    /// Whether the latest ping has reached that client's network.
+    /// Whether the latest ping has reached that client. Its router may have replied all along.
     has_path: bool,
     /// When other clients were last served.
     served_at: Option<Instant>,
@@ -138,14 +138,15 @@ impl ClientBlame {
             self.spell = None;
         }
         self.newcomers.take_if(|it| handshakes.has_accepted || now >= it.last + NEWCOMER_LIFE);
-        if handshakes.refuses_newcomers && !found.is_overloaded {
+        if handshakes.refused_newcomers > 0 && !found.is_overloaded {
             self.newcomers.get_or_insert(FailingSpell::begin(now)).extend(now);
         }
         let has_changed = self.spell.as_mut().is_some_and(|it| {
-            it.has_path = it.lost_client.is_some() && found.ping >= PingResult::NearEcho;
+            let reply = found.ping.max(found.connection);
+            it.has_path = it.lost_client.is_some() && reply == PingResult::Echo;
             let is_back = it.lost_client.is_some()
-                && found.ping > *it.first_ping.get_or_insert(found.ping)
-                && it.has_path;
+                && reply > *it.first_ping.get_or_insert(reply)
+                && reply >= PingResult::NearEcho;
             let differs = |settings| *it.settings.get_or_insert(settings) != settings;
             found.settings.is_some_and(differs) || is_back
         });
@@ -212,6 +213,11 @@ impl ClientBlame {
 
     pub(super) fn cause(&self) -> Option<BlamedFor> {
         Some(self.lasting()?.lost_client.map_or(BlamedFor::Refusals, |_| BlamedFor::LostReplies))
+    }
+
+    pub(super) fn has_refused(&self) -> bool {
+        self.cause() == Some(BlamedFor::Refusals)
+            || self.newcomers.is_some_and(|it| it.is_lasting())
     }
 
     /// Returns when this node has last failed its clients, unless it has served some of them.
@@ -296,7 +302,7 @@ mod tests {
 
     #[test]
     fn hosts_that_were_never_served_change_the_verdict_while_they_ask_and_bar_nothing() {
-        let handshakes = ClientHandshakes { refuses_newcomers: true, ..Default::default() };
+        let handshakes = ClientHandshakes { refused_newcomers: 1, ..Default::default() };
         let (mut node, asking) = (BlamedNode::default(), PathFinding { handshakes, ..idle(0) });
         let mut is_down_after =
             |seconds, found| !node.run(seconds, found) && node.blame.served_nobody_at().is_some();
@@ -337,6 +343,16 @@ mod tests {
                 assert_eq!(node.run(2, idle(0)), !is_retried, "{is_partial}");
             }
         }
+    }
+
+    #[test]
+    fn a_router_that_has_replied_all_along_shows_no_repair_but_the_client_does() {
+        let replying = |connection, found| PathFinding { connection, ..found };
+        let mut node = BlamedNode { are_others_bad: true, ..Default::default() };
+        assert!(node.run(20, replying(PingResult::NearEcho, losing(2, 2, true))));
+        node.are_others_bad = false;
+        assert!(node.run(100, replying(PingResult::NearEcho, idle(0))));
+        assert!(!node.run(2, replying(PingResult::Echo, idle(0))));
     }
 
     #[test]

@@ -57,10 +57,7 @@ impl PathDeficit {
                 "this node cannot reach a client that another node reaches; check its routes, and \
                  the switches between the nodes"
             }
-            Self::Ports => {
-                "a port of the application is blocked on this node, and open on another; check \
-                 its firewall"
-            }
+            Self::Ports => "a port of the application is blocked on this node; check its firewall",
             Self::Replies => {
                 "this node's replies have not reached its clients; check its routes and its gateway"
             }
@@ -177,12 +174,22 @@ impl PathComparison {
         self.blame.served_nobody_at().is_some_and(|at| Some(at) >= since)
     }
 
+    /// A start script may keep clients out while it tries settings.
+    fn is_starting(&self, now: Instant) -> bool {
+        self.starting_at.is_some_and(|at| now < at + REPORT_DELAY)
+    }
+
+    /// Returns whether so many refused hosts show a closed port. A single one may be banned, and
+    /// the clients of another node may be idle, so the knocks must then agree.
+    fn is_port_shut(&self, hosts: usize) -> bool {
+        match self.knock.map(|it| it.open) {
+            Some(0) => true,
+            Some(_) => self.client.is_none() && hosts > 1,
+            None => self.client.is_none(),
+        }
+    }
+
     pub(super) fn note(&mut self, now: Instant, own: &mut ClientPaths, mut found: PathFinding) {
-        // A start script may keep clients out while it tries settings.
-        found.is_overloaded |= self.starting_at.is_some_and(|at| now < at + REPORT_DELAY);
-        // The clients of another node may be idle, so the knocks must then confirm the refusals.
-        found.handshakes.refuses_newcomers &=
-            self.client.is_none() || self.knock.is_some_and(|it| it.open == 0);
         if self.client.is_none() && self.named.is_some() {
             // The port of another node's client replaces a guess.
             found.port = self.named_port.or(found.port);
@@ -205,6 +212,10 @@ impl PathComparison {
         };
         own.port = found.port.or(own.port);
         own.knock = found.knock;
+        if !self.is_port_shut(found.handshakes.refused_newcomers) {
+            found.handshakes.refused_newcomers = 0;
+        }
+        found.is_overloaded |= self.is_starting(now);
         self.blame.note(now, found, self.has_lasted(self.lacks_echo_since));
         if let Some(knock) = self.knock.as_mut().filter(|_| found.handshakes.has_accepted) {
             knock.has_accepted_clients |= now >= knock.since + REPORT_DELAY;
@@ -233,6 +244,7 @@ impl PathComparison {
         self.blame.hear(now, self.knock.map_or(0, |it| it.open), are_others_bad);
         let admits_only_clients =
             self.knock.is_some_and(|it| it.open == 0 && it.has_accepted_clients);
+        let open = open.filter(|it| *it > 0 || !self.is_starting(now));
         own.open_ports = match self.blame.bars_node(now, are_others_bad) {
             true => Some(0),
             // An overloaded application would drop connections on any node.
@@ -294,7 +306,10 @@ impl PathComparison {
         let misses = self.has_lasted(self.misses_since).then_some(PathDeficit::Client);
         let lacks_echo = self.has_lasted(self.lacks_echo_since) && !self.are_pings_blocked;
         let echo = lacks_echo.then_some(PathDeficit::Echo);
-        self.handicap(false).or(misses).or(self.lost_replies()).or(echo)
+        // A switchover interrupts the comparison, but not the fault that has caused it.
+        let is_shut = self.knock.is_some_and(|it| it.open == 0) || self.deficit.is_some();
+        let shut = (is_shut && self.blame.has_refused()).then_some(PathDeficit::Ports);
+        self.handicap(false).or(misses).or(self.lost_replies()).or(shut).or(echo)
     }
 
     pub(super) fn is_other_worse(&self) -> bool {
@@ -368,6 +383,17 @@ mod tests {
         assert_eq!(is_down_after((State::Second, Phase::Ready), 82..=90), (false, true));
         assert_eq!(is_down_after(ready, 92..=94), (false, true));
         assert_eq!(is_down_after(ready, 96..=96), (true, true));
+    }
+
+    #[test]
+    fn newcomers_show_a_closed_port_at_once_unless_it_may_be_one_banned_host() {
+        for (refused_newcomers, open, is_shut) in [(1, 1, false), (2, 1, true), (1, 0, true)] {
+            let handshakes = ClientHandshakes { refused_newcomers, ..Default::default() };
+            let mut paths = PathComparison::default();
+            run(&mut paths, 16, open, PathFinding { handshakes, ..Default::default() });
+            assert_eq!(paths.serves_nobody(), is_shut);
+            assert_eq!(paths.problem(), (open == 0).then_some(PathDeficit::Ports));
+        }
     }
 
     #[test]

@@ -58,19 +58,20 @@ pub fn trace(target: Ipv4Addr, near: &[Ipv4Addr], limit: Duration) -> PingResult
     }
 }
 
-/// Like [`trace`], but a host that ignores pings may also reply by refusing a connection.
-pub fn trace_with_tcp(target: Ipv4Addr, near: &[Ipv4Addr], limit: Duration) -> PingResult {
+/// Returns the result of [`trace`], and the same for TCP connections, which a host that ignores
+/// pings may refuse.
+pub fn trace_with_tcp(target: Ipv4Addr, near: &[Ipv4Addr], limit: Duration) -> [PingResult; 2] {
     let own = ConnectionAttempt::begin(target);
     let others = Vec::from_iter(near.iter().filter_map(|it| ConnectionAttempt::begin(*it)));
-    match trace(target, near, limit) {
+    let ping = trace(target, near, limit);
+    let connection = match ping {
         // A router's error can look like the host's refusal.
-        PingResult::Bounced => PingResult::Bounced,
+        PingResult::Bounced => PingResult::Silent,
         _ if own.is_some_and(|it| it.is_answered()) => PingResult::Echo,
-        PingResult::Silent if others.iter().any(ConnectionAttempt::is_answered) => {
-            PingResult::NearEcho
-        }
-        other => other,
-    }
+        _ if others.iter().any(ConnectionAttempt::is_answered) => PingResult::NearEcho,
+        _ => PingResult::Silent,
+    };
+    [ping, connection]
 }
 
 struct ConnectionAttempt(OwnedFd, SocketAddrV4);

@@ -18,7 +18,8 @@ use havre_core::{
     ids::{CheckerId, OpId, RequestId},
     module::client_network,
     probe::{
-        AskedHosts, ClientHandshakes, Finding, PathFinding, PingResult, Probe, Repliers, ReplyDelay,
+        AskedHosts, AskedPaths, ClientHandshakes, Finding, PathFinding, PingResult, Probe,
+        Repliers, ReplyDelay,
     },
     wire::message::PortKnock,
 };
@@ -204,8 +205,6 @@ impl DirectEngine<'_> {
         let is_connected =
             self.net.carries_tcp(HostId::C, host) && self.net.carries_tcp(host, HostId::C);
         let is_refusing = is_asked && !is_connected && !knows_nobody;
-        // With every fourth seed, a client that ignores pings refuses connections.
-        let is_probed = self.gets_echoes(host) || paths.seeks_repair && self.seed % 4 == 1;
         let knock = paths.knocked.iter().find_map(|&(node, addr)| {
             let other = self.plan.setup.nodes().into_iter().find(|it| ip_of(*it) == addr)?;
             replies(other).then_some(PortKnock { node, open: (!self.has_firewall(other)).into() })
@@ -225,21 +224,31 @@ impl DirectEngine<'_> {
                 serves_others: is_lost && self.seed.is_multiple_of(3),
                 lost: is_lost.into(),
                 lost_client: is_lost.then_some(first),
-                refuses_newcomers: is_asked && knows_nobody,
+                refused_newcomers: usize::from(is_asked && knows_nobody),
             },
             is_overloaded: false,
             settings: paths.seeks_repair.then_some(self.has_firewall(host).into()),
-            ping: match paths.pinged == Some(first) && is_connected && is_probed {
+            ping: match paths.pinged == Some(first) && is_connected && self.gets_echoes(host) {
                 // With every other seed, the client ignores pings, and only its router replies.
                 true if self.seed.is_multiple_of(2) => PingResult::NearEcho,
                 true => PingResult::Echo,
                 false => PingResult::Silent,
             },
+            connection: self.try_connection(paths, first, is_connected),
             // The link to the first client stands for an uplink, which the third hosts do not use.
             gateway: (client == Some(first)).then(|| match self.is_lossy(host, HostId::C) {
                 true => ReplyDelay::Late,
                 false => ReplyDelay::Prompt,
             }),
+        }
+    }
+
+    /// With every fourth seed, the client refuses connections, and so does its router.
+    fn try_connection(&self, asked: &AskedPaths, client: Ipv4Addr, has_path: bool) -> PingResult {
+        match asked.seeks_repair && asked.pinged == Some(client) && self.seed % 4 == 1 {
+            true if has_path => PingResult::Echo,
+            true => PingResult::NearEcho,
+            false => PingResult::Silent,
         }
     }
 

@@ -152,24 +152,27 @@ fn count_handshakes(asked: &AskedHosts, seen: &Handshakes, ports: &[u16]) -> Cli
         serves_others: is_refusing && established(asked).iter().any(|it| !clients.contains(&it.1)),
         lost: BTreeSet::from_iter(lost().map(|((_, client), _)| *client)).len(),
         lost_client: lost().find(|(_, it)| is_recent(it.asked)).map(|((_, client), _)| *client),
-        refuses_newcomers: refused_port(asked, seen).is_some_and(|it| ports.contains(&it)),
+        refused_newcomers: refused_port(asked, seen)
+            .filter(|it| ports.contains(&it.0))
+            .map_or(0, |it| it.1),
     }
 }
 
-/// Returns a listening port at which a private address keeps asking in vain, while this node has
-/// never had a client. A public address may be a scanner's.
-fn refused_port(asked: &AskedHosts, seen: &Handshakes) -> Option<u16> {
+/// Returns a listening port at which private addresses keep asking in vain, and their number, while
+/// this node has never had a client. A public address may be a scanner's.
+fn refused_port(asked: &AskedHosts, seen: &Handshakes) -> Option<(u16, usize)> {
     if seen.values().any(|it| it.completed.is_some()) {
         return None;
     }
-    let refused = seen.iter().filter(|((server, host), it)| {
-        host.is_private()
-            && it.requests >= REQUESTS_MIN
-            && is_within(it.failed, HANDSHAKE_LIFE)
-            && tcp_reset::is_listening(*server)
+    let refused = seen.iter().filter(|((_, host), it)| {
+        host.is_private() && it.requests >= REQUESTS_MIN && is_within(it.failed, STRANDED_LIFE)
     });
-    let port = refused.max_by_key(|(_, it)| it.requests)?.0.0.port();
-    established(asked).is_empty().then_some(port)
+    let recent = refused.clone().filter(|((server, _), it)| {
+        is_within(it.failed, HANDSHAKE_LIFE) && tcp_reset::is_listening(*server)
+    });
+    let (&(server, _), _) = recent.max_by_key(|(_, it)| it.requests)?;
+    let hosts = refused.filter(|((other, _), _)| *other == server).count();
+    established(asked).is_empty().then_some((server.port(), hosts))
 }
 
 /// Returns the host that has last asked in vain.
@@ -245,9 +248,12 @@ fn routers_near(end: OwnEnd<'_>, client: Ipv4Addr) -> Vec<Ipv4Addr> {
 }
 
 /// Connections to clients may alert an intrusion detection, so only a blamed node tries them.
-fn ping_client(end: OwnEnd<'_>, asked: &AskedPaths, client: Ipv4Addr) -> PingResult {
-    let trace = if asked.seeks_repair { ping::trace_with_tcp } else { ping::trace };
-    trace(client, &routers_near(end, client), REPLY_LIMIT * 2)
+fn ping_client(end: OwnEnd<'_>, asked: &AskedPaths, client: Ipv4Addr) -> [PingResult; 2] {
+    let (near, limit) = (routers_near(end, client), REPLY_LIMIT * 2);
+    match asked.seeks_repair {
+        true => ping::trace_with_tcp(client, &near, limit),
+        false => [ping::trace(client, &near, limit), PingResult::Silent],
+    }
 }
 
 /// Returns how many connections this network namespace has dropped because a queue was full.
@@ -309,7 +315,7 @@ impl ProbedPaths {
             let (hosts, used): (Vec<_>, Vec<_>) =
                 latest_clients(netlink, end, asked, &seen)?.into_iter().unzip();
             if ports.is_empty() {
-                let guessed = || refused_port(asked, &seen).or(paths.guessed_port);
+                let guessed = || refused_port(asked, &seen).map(|it| it.0).or(paths.guessed_port);
                 ports.extend(used.first().copied().or_else(guessed));
             }
             if client.is_none() {
@@ -333,6 +339,7 @@ impl ProbedPaths {
             }
         }
         let pinged = paths.pinged.filter(|_| !repliers.lacks_partner);
+        let [ping, connection] = pinged.map(|it| ping_client(end, paths, it)).unwrap_or_default();
         Ok(PathFinding {
             client,
             lacks_named_client,
@@ -343,7 +350,8 @@ impl ProbedPaths {
             is_overloaded: self.is_overloaded(),
             settings: paths.seeks_repair.then(|| network_settings(netlink)).transpose()?,
             gateway,
-            ping: pinged.map_or(PingResult::Silent, |it| ping_client(end, paths, it)),
+            ping,
+            connection,
         })
     }
 
@@ -597,7 +605,7 @@ mod tests {
             let (server, limit) = (([10, 1, 0, 100], 81).into(), Duration::from_millis(50));
             let found = (0..10).find_map(|_| {
                 in_other(&other, || drop(TcpStream::connect_timeout(&server, limit)));
-                Some(probe(None, &[])).filter(|it| it.handshakes.refuses_newcomers)
+                Some(probe(None, &[])).filter(|it| it.handshakes.refused_newcomers == 1)
             });
             let found = found.expect("the requests count");
             assert_eq!((found.port, found.is_overloaded), (Some(81), false));
@@ -612,19 +620,21 @@ mod tests {
             namespace::unshare(UnshareFlags::NEWNET).expect("root may create a network");
             let (other, _listener) = make_other();
             in_other(&other, || shell("ip addr add 10.2.0.254/32 dev far"));
-            for (rule, ping) in [
-                ("icmp type echo-request drop", PingResult::Echo),
-                ("ip daddr 10.2.0.5 drop", PingResult::NearEcho),
-                ("tcp dport 9 drop", PingResult::Silent),
-                ("ip daddr 10.2.0.254 icmp type echo-request accept", PingResult::NearEcho),
-                ("ip daddr 10.2.0.5 reject", PingResult::Bounced),
+            use PingResult::{Bounced, Echo, NearEcho, Silent};
+            for (rule, expected) in [
+                ("icmp type echo-request drop", [Silent, Echo]),
+                ("ip daddr 10.2.0.5 drop", [Silent, NearEcho]),
+                ("tcp dport 9 drop", [Silent, Silent]),
+                ("ip daddr 10.2.0.254 icmp type echo-request accept", [NearEcho, Silent]),
+                ("ip daddr 10.2.0.5 reject", [Bounced, Silent]),
             ] {
                 let rules = format!(
                     "nft 'add table t; add chain t c {{ type filter hook input priority 0; }};
                         insert rule t c {rule}'"
                 );
                 in_other(&other, || shell(&rules));
-                assert_eq!(probe(Some(Ipv4Addr::new(10, 2, 0, 5)), &[80]).ping, ping);
+                let found = probe(Some(Ipv4Addr::new(10, 2, 0, 5)), &[80]);
+                assert_eq!([found.ping, found.connection], expected, "{rule}");
             }
         });
     }
