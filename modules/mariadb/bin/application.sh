@@ -330,6 +330,10 @@ after_start() {
     ! [ -e "$ACCEPTED" ] || carry publish_client_files started
 }
 
+after_stop() {
+    forget_flushed_after_orderly_stop
+}
+
 while_running() {
     send_record
     [ -e "$ACCEPTED" ] || return 0

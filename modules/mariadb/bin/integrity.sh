@@ -116,6 +116,17 @@ insist_on_intact_data() {
         fi
     fi
     # The files may have been replaced by older ones.
+    forget_flushed
+}
+
+forget_flushed() {
     as_server timeout 5 sh -c "$DURABLE_REMOVAL" "$DATA/$FLUSHED"
     return 0
+}
+
+# The next start would forget the position, and so outdate the other node even if it then failed.
+forget_flushed_after_orderly_stop() {
+    [ -e "$ACCEPTED" ] && look_at_server 2>/dev/null || return 0
+    DATA=$(accepted datadir)
+    last_used innodb_data_home_dir ibtmp1 >/dev/null || forget_flushed
 }

@@ -370,6 +370,13 @@ fn a_start_that_fails_syncs_nothing_that_would_outdate_the_other_node() {
     }
 }
 
+#[test]
+fn postgresql_has_no_note_left_to_remove_after_an_orderly_stop() {
+    let steps = r#"notes() { note $(ls -A data | grep -c havre-flushed); }
+        check; notes; "$BIN/stop_prim"; notes"#;
+    assert_notes("postgresql", steps, "1, 0");
+}
+
 /// The exit code of `havre state -q` is 2 for ALONE, 3 for PRIM and 4 for SECOND.
 #[test]
 fn redis_has_a_refused_copy_repaired_only_while_it_is_the_secondary() {
