@@ -377,6 +377,16 @@ fn postgresql_has_no_note_left_to_remove_after_an_orderly_stop() {
     assert_notes("postgresql", steps, "1, 0");
 }
 
+#[test]
+fn postgresql_writes_nothing_if_its_port_is_taken() {
+    havre_harness::need::programs(&["socat"]);
+    let steps = r#""$BIN/stop_prim"; socat TCP6-LISTEN:5432,ipv6only=0,reuseaddr - & holder=$!
+        for _ in $(seq 300); do ss -Hltn | grep -q :5432 && break; sleep 0.1; done
+        touch before; "$BIN/start_prim"; note $? $(find data -newer before); kill $holder; wait
+        "$BIN/start_prim"; note $?"#;
+    assert_notes("postgresql", steps, "1, 0");
+}
+
 /// The exit code of `havre state -q` is 2 for ALONE, 3 for PRIM and 4 for SECOND.
 #[test]
 fn redis_has_a_refused_copy_repaired_only_while_it_is_the_secondary() {
