@@ -23,6 +23,7 @@ SILENCE=${SAFEUSERVAR:-/run}/application-is-silent
 # shellcheck disable=SC2034 # for the scripts
 STARTED=${SAFEUSERVAR:-/run}/application-was-started
 # This file exists from the beginning of a start until the first service runs.
+# shellcheck disable=SC2034 # for the scripts
 ATTEMPT=${SAFEUSERVAR:-/run}/application-has-not-run
 # This file lists the routing rules that keep remote clients out.
 CLOSED_PORTS=${SAFEUSERVAR:-/run}/closed-ports
