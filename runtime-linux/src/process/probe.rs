@@ -4,6 +4,7 @@
 mod address;
 mod client_network;
 mod client_paths;
+mod clients;
 mod handshakes;
 mod home;
 mod processes;
