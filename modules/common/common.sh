@@ -63,6 +63,25 @@ web_server_answers() {
     case $? in 7 | 28) return 1 ;; 126 | 127) return 127 ;; esac
 }
 
+# Succeeds if a program listens on the TCP port $1, so that a server cannot listen at one of the
+# addresses in the list $2. There and in the output of ss, * stands for both families of addresses.
+is_port_taken() {
+    in_time ss -Hltn "sport = :$1" 2>/dev/null | NEEDED=$2 awk '
+        function any(address) { return address ~ /:/ ? "::" : "0.0.0.0" }
+        BEGIN { count = split(ENVIRON["NEEDED"], needed, /[, \n]+/) }
+        {
+            held = $4; sub(/(%.*)?:[0-9]+$/, "", held); gsub(/[][]/, "", held)
+            for (i = 1; i <= count; i++)
+                if (needed[i] ~ /^(\*|[0-9.]+|.*:.*)$/ && (held == "*" || needed[i] == "*" ||
+                    held == needed[i] || held == any(needed[i]) || any(held) == needed[i])) found = 1
+        }
+        END { exit !found }'
+}
+
+fail_for_port() {
+    fail "another program listens on port $1: find it with: ss -ltnp sport = :$1"
+}
+
 # Repeats the command $2... until it succeeds, for up to $1 seconds.
 wait_until() (
     end=$(($(seconds_since_boot) + $1))

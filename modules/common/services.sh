@@ -333,7 +333,12 @@ idle_gate() {
     :
 }
 
-# A module for a specific application overrides the next ten functions in its application.sh.
+# A module for a specific application overrides the following functions in its application.sh.
+
+# Runs first in a start, for a server that writes before it listens. May call `fail`.
+insist_on_free_port() {
+    :
+}
 
 # Runs before the services start, when this node has the virtual IP and the data. May call `fail`.
 before_start() {

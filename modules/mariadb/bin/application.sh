@@ -351,6 +351,18 @@ needs_second_start() {
 }
 
 # Checks the data again, because the other node may have been upgraded since confcheck ran.
+# InnoDB writes before the server binds. systemd may hold the port for the server, and an edited
+# bind_address may avoid the other program, or give way to the accepted one.
+insist_on_free_port() {
+    [ -e "$ACCEPTED" ] && look_at_server 2>/dev/null || return 0
+    ! accepted skip_networking | grep -qixE 'on|1|true' || return 0
+    ! with_systemd || [ -z "$(for unit in $(in_order); do triggers "$unit"; done)" ] || return 0
+    port=$(accepted port)
+    is_port_taken "$port" "$(accepted bind_address)" &&
+        is_port_taken "$port" "$(setting bind_address '*')" || return 0
+    fail_for_port "$port"
+}
+
 before_start() {
     restore_option_folders
     look_at_server

@@ -377,14 +377,31 @@ fn postgresql_has_no_note_left_to_remove_after_an_orderly_stop() {
     assert_notes("postgresql", steps, "1, 0");
 }
 
+/// `start_beside` notes the result of a start while socat listens at the address $1 on `port`, and
+/// the files that a failed start has changed.
+const TAKEN_PORT: &str = r#"start_beside() {
+        "$BIN/stop_prim"; socat "${1%%,*}-LISTEN:$port,reuseaddr,${1#*,}" - & holder=$!
+        for _ in $(seq 300); do ss -Hltn | grep -q ":$port " && break; sleep 0.1; done
+        touch before
+        if "$BIN/start_prim"; then note runs; else note fails $(find data -newer before); fi
+        kill $holder; wait $holder
+    }"#;
+
 #[test]
-fn postgresql_writes_nothing_if_its_port_is_taken() {
+fn postgresql_writes_nothing_if_its_port_is_taken_for_the_virtual_ip() {
     havre_harness::need::programs(&["socat"]);
-    let steps = r#""$BIN/stop_prim"; socat TCP6-LISTEN:5432,ipv6only=0,reuseaddr - & holder=$!
-        for _ in $(seq 300); do ss -Hltn | grep -q :5432 && break; sleep 0.1; done
-        touch before; "$BIN/start_prim"; note $? $(find data -newer before); kill $holder; wait
-        "$BIN/start_prim"; note $?"#;
-    assert_notes("postgresql", steps, "1, 0");
+    let steps = "port=5432; start_beside TCP6,ipv6only=0; start_beside TCP4,bind=127.0.0.1
+        start_beside TCP6,ipv6only=1";
+    assert_notes("postgresql", &[TAKEN_PORT, steps].join("\n"), "fails, fails, runs");
+}
+
+#[test]
+fn mariadb_writes_nothing_if_its_port_is_taken_at_an_address_that_it_needs() {
+    havre_harness::need::programs(&["socat"]);
+    let steps = r#"port=3306; "$BIN/start_prim"; start_beside TCP4,bind=0.0.0.0
+        start_beside TCP4,bind=127.0.0.1
+        echo bind-address=0.0.0.0 >>etc/my.cnf; start_beside TCP6,ipv6only=1"#;
+    assert_notes("mariadb", &[TAKEN_PORT, steps].join("\n"), "fails, fails, runs");
 }
 
 /// The exit code of `havre state -q` is 2 for ALONE, 3 for PRIM and 4 for SECOND.
