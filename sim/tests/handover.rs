@@ -123,6 +123,27 @@ fn two_nodes_that_are_stopped_together_end_equal_and_start_nothing() {
 }
 
 #[test]
+fn either_node_serves_alone_after_a_ups_has_shut_the_secondary_down_a_little_earlier() {
+    for survivor in ["a", "b"] {
+        let setup = with_slow_scripts(Policy::Lease, 1_000);
+        let lead = setup.timeout / 2;
+        let mut w = TestCluster::pair(setup);
+        let shutdown = Command::Module { module: MODULE, command: ModuleCommand::Shutdown };
+        w.ask(B, shutdown.clone());
+        w.run_ms(lead.as_millis().try_into().expect("the timeout is short"));
+        w.ask(A, shutdown);
+        w.play(&format!(
+            "expect = 'nodes STOP NotReady', within = '10s'
+            power_cut = 'a'
+            power_cut = 'b'
+            after = '10s', power_on = '{survivor}'
+            after = '1s', order = '{survivor}', do = 'start'
+            expect = '{survivor} ALONE Ready', within = '30s'"
+        ));
+    }
+}
+
+#[test]
 fn a_secondary_that_is_stopped_alone_leaves_soon() {
     under_every_policy(
         r#"

@@ -28,6 +28,10 @@ use crate::{
 const STOP_DELAY_DIVISOR: u32 = 3;
 /// The longest time that the secondary waits to see whether its primary stops too.
 const STOP_DELAY_MAX: Duration = Duration::from_secs(1);
+/// A UPS shuts two machines down within seconds of each other. The application's last writes would
+/// outdate a secondary that had left, although only that machine may boot again. A secondary that
+/// could then take over waits for one heartbeat timeout, but no longer than this.
+const SHUTDOWN_DELAY_MAX: Duration = Duration::from_secs(5);
 /// The longest wait for the primary's claim, which follows a probe of its disks.
 const CLAIM_LIMIT: Duration = Duration::from_secs(5);
 
@@ -52,6 +56,18 @@ impl Mirror {
             && self.summary().is_some_and(|summary| summary.serving)
     }
 
+    /// Returns how long the secondary waits to see whether its primary stops too.
+    fn stop_delay(&self, command: ModuleCommand) -> Duration {
+        match command {
+            ModuleCommand::Shutdown
+                if self.settings.procedure_options.replicated && self.are_both_on_record() =>
+            {
+                self.settings.timeout.min(SHUTDOWN_DELAY_MAX)
+            }
+            _ => (self.settings.pulse / STOP_DELAY_DIVISOR).min(STOP_DELAY_MAX),
+        }
+    }
+
     /// Delays a stop command if the primary still needs this node. Returns whether the command was
     /// delayed.
     pub(super) fn stays(
@@ -73,7 +89,7 @@ impl Mirror {
             let text = "stop requested: checking whether the primary is stopping too";
             self.notify(EventKind::Message(text.to_owned()), out);
         }
-        let at = now + (self.settings.pulse / STOP_DELAY_DIVISOR).min(STOP_DELAY_MAX);
+        let at = now + self.stop_delay(command);
         let last = at + self.settings.scripts.nice_stop_timeout;
         let by = by.clone();
         self.leaving.get_or_insert(DelayedStop { command, by, at, last, awaits_claim: false });
