@@ -467,6 +467,17 @@ fn a_farm_is_protected_while_two_members_share_and_no_member_serves_in_isolation
 }
 
 #[test]
+fn a_farm_does_not_run_if_one_node_loses_its_replies_and_the_other_refuses_its_share() {
+    let mut w = up(ClusterSetup { unattended: true, ..farm(2) });
+    w.play(
+        "after = '10s', weather = 'a > c', drops = 'tcp'\nexpect = 'b share 256', within = '60s'",
+    );
+    w.play("weather = 'b | c', drops = 'tcp'");
+    let is_down = |it: &TestCluster| verdict(it, &[A, B]).protection == Protection::NotRunning;
+    assert!(w.until(Duration::from_secs(40), is_down), "{:?}", verdict(&w, &[A, B]));
+}
+
+#[test]
 fn a_node_that_was_unable_to_probe_is_named_unless_a_check_fails_elsewhere() {
     let mut checks = watched_setup("tcp").checks;
     checks.checkers[0].when = CheckerClass::Both;

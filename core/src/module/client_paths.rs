@@ -215,6 +215,14 @@ impl PathComparison {
         if !self.is_port_shut(found.handshakes.refused_newcomers) {
             found.handshakes.refused_newcomers = 0;
         }
+        if self.knock.is_some_and(|it| it.open == 0 && !it.has_accepted_clients) {
+            // The knocks confirm the refusals. The other former clients may be idle, or belong to
+            // another node of a farm by now.
+            let handshakes = &mut found.handshakes;
+            if handshakes.is_refusing && handshakes.lost == 0 {
+                handshakes.former = handshakes.refused;
+            }
+        }
         found.is_overloaded |= self.is_starting(now);
         self.blame.note(now, found, self.has_lasted(self.lacks_echo_since));
         if let Some(knock) = self.knock.as_mut().filter(|_| found.handshakes.has_accepted) {

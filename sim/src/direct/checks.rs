@@ -205,6 +205,8 @@ impl DirectEngine<'_> {
         let is_connected =
             self.net.carries_tcp(HostId::C, host) && self.net.carries_tcp(host, HostId::C);
         let is_refusing = is_asked && !is_connected && !knows_nobody;
+        // A farm's node remembers clients that have moved to other nodes.
+        let has_lost_share = self.plan.setup.farm.is_some() && self.has_firewall(host);
         let knock = paths.knocked.iter().find_map(|&(node, addr)| {
             let other = self.plan.setup.nodes().into_iter().find(|it| ip_of(*it) == addr)?;
             replies(other).then_some(PortKnock { node, open: (!self.has_firewall(other)).into() })
@@ -217,7 +219,7 @@ impl DirectEngine<'_> {
             knock,
             handshakes: ClientHandshakes {
                 has_accepted: is_asked && is_connected,
-                former: usize::from(!knows_nobody),
+                former: usize::from(!knows_nobody) + usize::from(is_refusing && has_lost_share),
                 refused: is_refusing.into(),
                 is_refusing,
                 // With every third seed, a neighbour of the nodes keeps its connection.
