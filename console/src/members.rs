@@ -266,9 +266,13 @@ async fn commit<'a>(
         .edited(&request.edit, &request.also_remove, nonce)
         .map_err(|error| unchanged(&error))?;
     if let LayoutEdit::Place { module, nodes } = &request.edit {
-        let tried = adoption::try_on_new_nodes(console, l, module, nodes).await;
-        tried.map_err(|error| unchanged(&format!("{error:#}")))?;
-        let copied = moving::precopy(console, module, nodes, shown).await;
+        let modules = moving::with_tied_mirrors(console, module, nodes).await;
+        for module in &modules {
+            layout.also_place(module, nodes).map_err(|error| unchanged(&error))?;
+            let tried = adoption::try_on_new_nodes(console, l, module, nodes).await;
+            tried.map_err(|error| unchanged(&format!("{error:#}")))?;
+        }
+        let copied = moving::precopy(console, &modules, nodes, shown).await;
         copied.map_err(|error| unchanged(&format!("{error:#}")))?;
     }
     let bundle = console.membership.invite(&mut layout, now_ms())?;

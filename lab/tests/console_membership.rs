@@ -312,6 +312,49 @@ fn a_mirror_returns_to_its_old_secondary_if_the_primary_dies_at_the_end_of_a_mov
 }
 
 #[test]
+fn a_mirror_moves_together_with_the_mirror_that_depends_on_it() {
+    let mut site = ConsoleSite::start();
+    let third = site.new_machine("node3");
+    let (package, disk) = (site.path("front"), site.path("disk").display().to_string());
+    let userconfig = format!(
+        r#"<safe><service mode="mirror" boot="auto" maxloop_retry="5s"><heart pulse="100ms"
+        timeout="3s"><heartbeat name="net0"/></heart><rfs async="none"><replicated dir="{disk}/files"/>
+        </rfs><check><module name="demo"/></check></service></safe>"#
+    );
+    fs::create_dir_all(package.join("conf")).expect("it can be made");
+    fs::write(package.join("conf/userconfig.xml"), userconfig).expect("it can be written");
+    let shell = |site: &ConsoleSite, node, text: &str| {
+        let done = site.pair.cluster.spawn(node, Command::new("sh").args(["-ec", text]));
+        assert!(done.and_then(|mut it| it.wait()).expect("sh").success(), "{text}");
+    };
+    for node in [0, 1, third.number] {
+        let mount = format!("mkdir -p {disk}; mount -t tmpfs tmpfs {disk}; mkdir {disk}/files");
+        shell(&site, node, &mount);
+    }
+    shell(&site, 0, &format!("head -c 2M /dev/urandom >{disk}/files/large"));
+    let install = format!("module install {}", package.display());
+    for (node, words) in [(0, &*install), (0, "module config"), (0, "prim"), (1, "start")] {
+        let words = Vec::from_iter(words.split(' ').chain(["-m", "front"]));
+        site.pair.cluster.havre(node, &words).expect("it is accepted");
+    }
+    site.pair.cluster.wait_until_whole("front", LIMIT).expect("it is replicated");
+    site.cluster(0, &format!("add-node node3 {}", third.address), &third.code).expect("added");
+    site.protects_on(0, 1);
+
+    let said = site.cluster(1, "place demo node1 node3", "").expect("moved");
+    assert!(said.contains("front moves too"), "{said}");
+    site.protects_on(0, third.number);
+    let shows = |site: &ConsoleSite, state| {
+        let status = site.pair.cluster.status(third.number, "front");
+        status.is_some_and(|it| (it.state, it.phase) == (state, Phase::Ready))
+    };
+    assert!(comes_true(|| shows(&site, State::Second)));
+    site.pair.cluster.power_off(0).expect("off");
+    assert!(comes_true(|| shows(&site, State::Alone)));
+    shell(&site, third.number, &format!("[ $(wc -c <{disk}/files/large) = 2097152 ]"));
+}
+
+#[test]
 #[ignore = "soak: replaces a server in one more situation"]
 fn an_unfit_spare_gets_no_module_and_a_dead_spare_blocks_no_replacement() {
     let mut site = ConsoleSite::start();

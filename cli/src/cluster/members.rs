@@ -106,8 +106,8 @@ pub(crate) enum MembersCommand {
     },
     /// Choose the nodes of a module, for example to move its secondary.
     #[command(
-        after_help = "A running mirror must keep its primary.\nExample: havre cluster place \
-        shop node1 node3"
+        after_help = "A running mirror must keep its primary. Mirrors that depend on each other \
+        move together.\nExample: havre cluster place shop node1 node3"
     )]
     Place {
         /// The name of the module, which need not be installed yet.
@@ -163,6 +163,10 @@ async fn execute(client: &AdminClient, command: MembersCommand) -> Result<ExitCo
         MembersCommand::Place { module, nodes, .. } => LayoutEdit::Place { module, nodes },
     };
     let code = edit.invites_a_machine().then(read_code).transpose()?;
+    let placed = match &edit {
+        LayoutEdit::Place { module, .. } if also_remove.is_empty() => Some(module.clone()),
+        _ => None,
+    };
     let change = MembersChange { edit, code, also_remove };
     let committed = follow_move(client, client.post(PATH, &change).await?).await?;
     if committed.revision == before.revision {
@@ -172,6 +176,13 @@ async fn execute(client: &AdminClient, command: MembersCommand) -> Result<ExitCo
         "membership change {} is committed; the members are applying it",
         committed.revision
     ))?;
+    for (module, nodes) in &committed.placements {
+        if let Some(placed) = placed.as_ref().filter(|it| *it != module)
+            && before.placements.get(module) != Some(nodes)
+        {
+            say(format!("{module} moves too, because it runs together with {placed}"))?;
+        }
+    }
     advise(&before, &committed)?;
     wait(client, committed).await
 }

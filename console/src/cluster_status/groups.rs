@@ -22,6 +22,16 @@ pub(crate) fn with_needed_mirrors<'a>(node: &'a NodeStatus, name: &'a str) -> Ve
     needed.chain([name]).collect()
 }
 
+/// Returns the other mirrors that must have the same two nodes as the mirror `name`, because a chain
+/// of dependencies in either direction ties them to it.
+pub(crate) fn tied_mirrors<'a>(node: &'a NodeStatus, name: &'a str) -> Vec<&'a str> {
+    let needs = |one: &str, other: &str| with_needed_mirrors(node, one).contains(&other);
+    needed_modules(name, |known| {
+        let names = node.modules.iter().map(|it| &it.name);
+        names.filter(move |it| needs(it, known) || needs(known, it))
+    })
+}
+
 /// Returns the mirrors to switch over in order to move the mirror `name`. The others follow them.
 pub(crate) fn leaders<'a>(node: &'a NodeStatus, name: &'a str) -> Vec<&'a str> {
     let mut mirrors = with_needed_mirrors(node, name);

@@ -102,7 +102,7 @@ pub(super) fn conflict(error: impl std::fmt::Display) -> RefusedRequest {
 }
 
 async fn offer(State(console): ConsoleState) -> Result<Json<OfferedModules>, RefusedRequest> {
-    let is_partial = reserve::due(&console).await.is_some();
+    let is_partial = !reserve::due(&console).await.is_empty();
     let statuses = console.api.inbox.status().await?.modules;
     let layout = console.membership.config().history.id;
     let read = move || {
@@ -273,7 +273,7 @@ async fn adopt(console: &Arc<Console>, source: &AdminClient, module: OfferedModu
 }
 
 async fn install(console: &Console, module: OfferedModule, package: Vec<u8>) -> Result<()> {
-    let is_precopied = reserve::due(console).await.is_some_and(|(it, _)| it.id == module.id);
+    let is_precopied = reserve::due(console).await.iter().any(|(it, _)| it.id == module.id);
     let OfferedModule { name, id, folders, is_started, boot, is_replicated, .. } = module;
     let create =
         |folder: &PathBuf| fs::create_dir_all(folder).context(folder.display().to_string());

@@ -1,7 +1,8 @@
 //! Copies a mirror's data to its next secondary before a move is proposed, so that the present
 //! secondary protects the mirror until only a short resync is left (docs/adr/0033-pre-copy.md).
+//! Mirrors that depend on each other move in one change.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use axum::{Json, extract::State, routing::post};
@@ -27,6 +28,7 @@ use super::{
     adoption::{conflict, fetch_package, reserve},
 };
 use crate::{
+    cluster_status::groups::tied_mirrors,
     context::{Console, ConsoleState},
     routes::{ApiOperation, RouteTable},
 };
@@ -37,12 +39,17 @@ const POLL_PERIOD: Duration = Duration::from_millis(250);
 /// The copy is given up after this many failures. Each is followed by a pause.
 const FAILURES_MAX: u32 = 3;
 const FAILURE_PAUSE: Duration = Duration::from_secs(5);
+/// A ready copy is continued after this time, well before the primary would forget it.
+const REST_MAX: Duration = Duration::from_mins(3);
 const CANCEL_LIMIT: Duration = Duration::from_mins(1);
 
 /// A move whose data are being copied. The cluster's layout has not changed yet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PendingMove {
     pub module: String,
+    /// The mirrors that move with it, because one depends on the other.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub companions: Vec<String>,
     /// The next secondary.
     pub node: String,
     /// The first pass copies everything, and each further pass copies what has changed meanwhile.
@@ -52,20 +59,29 @@ pub struct PendingMove {
     pub is_cancelled: bool,
 }
 
+impl PendingMove {
+    fn modules(&self) -> impl Iterator<Item = &str> {
+        std::iter::once(&self.module).chain(&self.companions).map(String::as_str)
+    }
+}
+
 impl std::fmt::Display for PendingMove {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let (Self { module, node, pass, .. }, bytes) = (self, terminal::bytes(self.bytes));
-        write!(f, "copying {module} to {node} before the move: pass {pass}, {bytes} done")
+        let (Self { node, pass, .. }, bytes) = (self, terminal::bytes(self.bytes));
+        let modules = Vec::from_iter(self.modules()).join(", ");
+        write!(f, "copying {modules} to {node} before the move: pass {pass}, {bytes} done")
     }
 }
 
 /// Shows a move as pending until it is dropped.
-pub(super) struct ShownMove<'a>(&'a watch::Sender<Option<PendingMove>>, MirrorMove);
+pub(super) struct ShownMove<'a>(&'a watch::Sender<Option<PendingMove>>, Vec<MirrorMove>);
 
 impl ShownMove<'_> {
     /// Ends a move that has failed. A node that cannot be told forgets the copy when it expires.
     pub(super) async fn give_up(&self, console: &Console) {
-        let _ = self.1.cancel(console).await;
+        for mirror in &self.1 {
+            let _ = mirror.cancel(console).await;
+        }
     }
 }
 
@@ -127,7 +143,8 @@ async fn take_step(
 /// Returns whether a move of this module was pending on this node.
 fn cancel_here(console: &Console, module: &str) -> bool {
     console.state::<MembersState>().pending_move.send_if_modified(|pending| {
-        pending.as_mut().filter(|it| it.module == module).map(|it| it.is_cancelled = true).is_some()
+        let own = pending.as_mut().filter(|it| it.modules().any(|name| name == module));
+        own.map(|it| it.is_cancelled = true).is_some()
     })
 }
 
@@ -156,29 +173,133 @@ pub(super) async fn make_way(console: &Console, edit: &LayoutEdit) -> Result<boo
     )
 }
 
-/// Fills the new node among `nodes`. Does nothing if the mirror has no protection to keep, or if
-/// one of the nodes runs a release without the pre-copy. `shown` keeps the move on display.
+/// Returns `module`, and the mirrors that could not run without moving to `nodes` too.
+pub(super) async fn with_tied_mirrors(
+    console: &Console,
+    module: &str,
+    nodes: &[String],
+) -> Vec<String> {
+    let mut modules = vec![module.to_owned()];
+    // A silent node among `nodes` ends the move at its next step.
+    for node in console.nodes().iter().filter(|it| nodes.len() == 2 && nodes.contains(it)) {
+        if let Ok(snapshot) = console.client(node).status().await
+            && snapshot.node.modules.iter().any(|it| it.name == module)
+        {
+            modules.extend(tied_mirrors(&snapshot.node, module).into_iter().map(str::to_owned));
+            break;
+        }
+    }
+    modules
+}
+
+/// Fills the new node among `nodes`. Leaves out a mirror that has no protection to keep, and does
+/// nothing if one of the nodes runs a release without the pre-copy. `shown` keeps the move on
+/// display.
 pub(super) async fn precopy<'a>(
     console: &'a Console,
-    module: &str,
+    modules: &[String],
     nodes: &[String],
     shown: &mut Option<ShownMove<'a>>,
 ) -> Result<()> {
-    let Some(it) = MirrorMove::find(console, module, nodes).await? else { return Ok(()) };
+    let mut mirrors = Vec::new();
+    for module in modules {
+        mirrors.extend(MirrorMove::find(console, module, nodes).await?);
+    }
+    let (Some(first), [module, companions @ ..]) = (mirrors.first(), modules) else {
+        return Ok(());
+    };
     let pending = &console.state::<MembersState>().pending_move;
-    let (module, node) = (module.to_owned(), it.newcomer.clone());
-    let new = PendingMove { module, node, pass: 1, bytes: 0, is_cancelled: false };
+    let (module, companions, node) = (module.clone(), companions.to_vec(), first.newcomer.clone());
+    let new = PendingMove { module, companions, node, pass: 1, bytes: 0, is_cancelled: false };
     let is_first = pending.send_if_modified(|it| it.is_none() && it.replace(new).is_none());
     ensure!(is_first, "another move has just begun");
-    *shown = Some(ShownMove(pending, it.clone()));
-    match it.cancel(console).await {
-        Err(error) if matches!(error.downcast_ref(), Some(ClientError::UnknownRoute)) => {
-            return Ok(());
+    *shown = Some(ShownMove(pending, mirrors.clone()));
+    for mirror in &mirrors {
+        match mirror.cancel(console).await {
+            Err(error) if matches!(error.downcast_ref(), Some(ClientError::UnknownRoute)) => {
+                return Ok(());
+            }
+            other => other?,
         }
-        other => other?,
     }
-    let copied = it.copy(console).await;
-    copied.with_context(|| format!("{} was not copied to {}", it.module, it.newcomer))
+    let copied = copy(console, &mirrors).await;
+    copied.with_context(|| format!("{} was not copied to {}", modules.join(", "), first.newcomer))
+}
+
+async fn copy(console: &Console, mirrors: &[MirrorMove]) -> Result<()> {
+    let (pending, mut failures) = (&console.state::<MembersState>().pending_move, 0);
+    let mut readiness = vec![CopyReadiness::NotYet; mirrors.len()];
+    while pending.borrow().as_ref().is_some_and(|it| !it.is_cancelled) {
+        match poll(console, mirrors, &mut readiness).await {
+            Ok(PrecopyProgress::Copying { pass, bytes }) => {
+                pending.send_modify(|it| {
+                    it.iter_mut().for_each(|it| (it.pass, it.bytes) = (pass, bytes))
+                });
+                tokio::time::sleep(POLL_PERIOD).await;
+            }
+            Ok(PrecopyProgress::Ready) => return Ok(()),
+            Err((_, error)) if failures + 1 == FAILURES_MAX => return Err(error),
+            Err((mirror, error)) => {
+                let (module, error) = (&mirror.module, format!("{error:#}"));
+                tracing::warn!(module, error, "the copy for a move is tried again");
+                failures += 1;
+                // A failed data path never connects again, so let the next poll open a new one.
+                let _ = mirror.ask(console, &mirror.newcomer, MoveStep::Cancel).await;
+                tokio::time::sleep(FAILURE_PAUSE).await;
+            }
+        }
+    }
+    bail!("the move was cancelled")
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum CopyReadiness {
+    NotYet,
+    /// Further passes run, because another mirror was not ready.
+    Refreshing,
+    SeenAt(Instant),
+}
+
+/// Continues all copies, and finishes them when all are ready. Returns the progress of the one that
+/// is furthest behind, or the one that has failed.
+async fn poll<'a>(
+    console: &Console,
+    mirrors: &'a [MirrorMove],
+    readiness: &mut [CopyReadiness],
+) -> Result<PrecopyProgress, (&'a MirrorMove, anyhow::Error)> {
+    let (mut passes, is_last_round) = (Vec::new(), !readiness.contains(&CopyReadiness::NotYet));
+    for (mirror, ready) in mirrors.iter().zip(readiness) {
+        // A ready copy rests in the last round, because busy mirrors might never be ready at once.
+        if matches!(*ready, CopyReadiness::SeenAt(at) if is_last_round && at.elapsed() < REST_MAX)
+            && mirror.ask(console, &mirror.newcomer, MoveStep::Renew).await.is_ok()
+        {
+            continue;
+        }
+        *ready = match mirror.advance(console).await {
+            Ok(Some(PrecopyProgress::Copying { pass, bytes })) => {
+                passes.push((pass, bytes));
+                if pass == 1 || *ready == CopyReadiness::NotYet {
+                    CopyReadiness::NotYet
+                } else {
+                    CopyReadiness::Refreshing
+                }
+            }
+            // A mirror without replicated data reports nothing.
+            Ok(Some(PrecopyProgress::Ready) | None) => CopyReadiness::SeenAt(Instant::now()),
+            Err(error) => {
+                *ready = CopyReadiness::NotYet;
+                return Err((mirror, error));
+            }
+        };
+    }
+    if let Some((pass, bytes)) = passes.into_iter().min_by_key(|it| it.0) {
+        return Ok(PrecopyProgress::Copying { pass, bytes });
+    }
+    for mirror in mirrors {
+        let finished = mirror.ask(console, &mirror.newcomer, MoveStep::Finish).await;
+        finished.map_err(|error| (mirror, error))?;
+    }
+    Ok(PrecopyProgress::Ready)
 }
 
 impl MirrorMove {
@@ -220,44 +341,14 @@ impl MirrorMove {
         self.ask(console, &self.primary, MoveStep::Cancel).await.and(newcomer).map(drop)
     }
 
-    async fn copy(&self, console: &Console) -> Result<()> {
-        let (pending, mut failures) = (&console.state::<MembersState>().pending_move, 0);
-        while pending.borrow().as_ref().is_some_and(|it| !it.is_cancelled) {
-            match self.poll(console).await {
-                Ok(Some(PrecopyProgress::Copying { pass, bytes })) => {
-                    pending.send_modify(|it| {
-                        it.iter_mut().for_each(|it| (it.pass, it.bytes) = (pass, bytes))
-                    });
-                    tokio::time::sleep(POLL_PERIOD).await;
-                }
-                Ok(Some(PrecopyProgress::Ready) | None) => return Ok(()),
-                Err(error) if failures + 1 == FAILURES_MAX => return Err(error),
-                Err(error) => {
-                    let (module, error) = (&self.module, format!("{error:#}"));
-                    tracing::warn!(module, error, "the copy for a move is tried again");
-                    failures += 1;
-                    // A failed data path never connects again, so let the next poll open a new one.
-                    let _ = self.ask(console, &self.newcomer, MoveStep::Cancel).await;
-                    tokio::time::sleep(FAILURE_PAUSE).await;
-                }
-            }
-        }
-        bail!("the move was cancelled")
-    }
-
-    async fn poll(&self, console: &Console) -> Result<Option<PrecopyProgress>> {
+    async fn advance(&self, console: &Console) -> Result<Option<PrecopyProgress>> {
         if self.ask(console, &self.newcomer, MoveStep::Renew).await.is_err() {
             // The node has not begun to receive, or its daemon has restarted.
             self.ask(console, &self.primary, MoveStep::Cancel).await?;
             self.ask(console, &self.primary, MoveStep::Send).await?;
             self.ask(console, &self.newcomer, MoveStep::Receive).await?;
         }
-        let progress = self.ask(console, &self.primary, MoveStep::Send).await?;
-        // A mirror without replicated data reports nothing.
-        if matches!(progress, Some(PrecopyProgress::Ready) | None) {
-            self.ask(console, &self.newcomer, MoveStep::Finish).await?;
-        }
-        Ok(progress)
+        self.ask(console, &self.primary, MoveStep::Send).await
     }
 
     async fn command(&self, console: &Console, step: MoveStep) -> Result<PrecopyCommand> {
@@ -272,7 +363,7 @@ impl MirrorMove {
                 PrecopyCommand::Finish
             }
             MoveStep::Cancel => {
-                reserve::forget(console).await;
+                reserve::forget(console, self.id).await;
                 PrecopyCommand::Cancel
             }
             MoveStep::Receive => {

@@ -192,6 +192,19 @@ impl LayoutEdit {
     }
 }
 
+impl ClusterLayout {
+    /// Places a further module in the same change. The revision stays, because a removal must skip
+    /// more revisions than any other change.
+    ///
+    /// # Errors
+    /// See [`LayoutEdit::apply`].
+    pub fn also_place(&mut self, module: &str, nodes: &[String]) -> Result<(), LayoutEditError> {
+        let revision = self.id().revision;
+        let edit = LayoutEdit::Place { module: module.to_owned(), nodes: nodes.to_vec() };
+        edit.edit(&mut self.0, revision)
+    }
+}
+
 impl ClusterConfig {
     fn existing_node(&self, name: &str) -> Result<NodeId, LayoutEditError> {
         self.node_named(name).ok_or_else(|| LayoutEditError::UnknownNode {

@@ -2,8 +2,9 @@
 //!
 //! ```text
 //!   Copying --(a short pass)--> Ready --(that node is admitted)--> Adopted --(in sync)--> none
-//!    ^   |
-//!    +---+ next pass
+//!    ^   |                         |
+//!    +---+ next pass               | the move still waits for another mirror
+//!    +-----------------------------+
 //! ```
 //! The first pass copies everything, and each further pass copies what has changed. Meanwhile no
 //! dirty region is cleared before a pass has copied it. The dirty regions therefore cover the
@@ -40,7 +41,11 @@ enum PrecopyStage {
         since: Instant,
         before: Duration,
     },
-    Ready,
+    /// If the pre-copy is continued after `until`, further passes keep the final resync short.
+    Ready {
+        pass: u32,
+        until: Instant,
+    },
     Adopted,
 }
 
@@ -93,8 +98,12 @@ impl ReplicationSource {
             return PrecopyStep::Fail("the module is being copied to another node".to_owned());
         }
         precopy.until = now + PRECOPY_LEASE;
-        let PrecopyStage::Copying { pass, since, before } = precopy.stage else {
-            return PrecopyStep::Report(PrecopyProgress::Ready);
+        let (pass, since, before) = match precopy.stage {
+            PrecopyStage::Copying { pass, since, before } => (pass, since, before),
+            PrecopyStage::Ready { pass, until } if now >= until => {
+                return self.begin_precopy_pass(now, node, pass + 1, Duration::MAX);
+            }
+            _ => return PrecopyStep::Report(PrecopyProgress::Ready),
         };
         match report {
             PassReport::Running { bytes } => {
@@ -112,7 +121,7 @@ impl ReplicationSource {
                 if took > SHORT_PASS && took < before / 10 * 9 {
                     return self.begin_precopy_pass(now, node, pass + 1, took);
                 }
-                precopy.stage = PrecopyStage::Ready;
+                precopy.stage = PrecopyStage::Ready { pass, until: now + SHORT_PASS };
                 PrecopyStep::Report(PrecopyProgress::Ready)
             }
         }
@@ -151,7 +160,7 @@ impl ReplicationSource {
     pub fn adopt_precopy(&mut self, peer: NodeId) -> bool {
         let Some(precopy) = &mut self.precopy else { return false };
         match (precopy.stage, precopy.node == peer) {
-            (PrecopyStage::Ready | PrecopyStage::Adopted, true) => {
+            (PrecopyStage::Ready { .. } | PrecopyStage::Adopted, true) => {
                 precopy.stage = PrecopyStage::Adopted;
                 self.intent.await_precopy(false);
                 self.admission = None;

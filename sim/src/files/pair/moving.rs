@@ -55,8 +55,13 @@ pub fn run_with_move(script: &FileScript, seed: u64) -> Result<MoveTally, (FileF
     let mut moving =
         MovingPair { pair, newcomer, script, played: Vec::new(), replies, rarity, breaks_after: 0 };
     moving.play_up_to(20);
-    let passes = moving.precopy().map_err(|fault| (fault, FileScript(moving.played.clone())))?;
-    moving.play_up_to(6);
+    let mut passes = 0;
+    // One move in four waits for another mirror, whose copy takes longer.
+    for wait_s in [0, 240].into_iter().take(1 + usize::from(moving.pair.rng.below(4) == 0)) {
+        moving.pair.primary.now += Duration::from_secs(wait_s);
+        passes += moving.precopy().map_err(|fault| (fault, FileScript(moving.played.clone())))?;
+        moving.play_up_to(6);
+    }
     let MovingPair { mut pair, newcomer, played, .. } = moving;
     pair.primary.become_standalone();
     pair.exchange();
