@@ -7,7 +7,7 @@ use havre_core::{
     checks::checker::CheckerSettings,
     checks_record::MaintenanceSwitch,
     config::{
-        checker::CHECKERS,
+        checker::{CHECKERS, CheckerKind},
         module::{
             CheckAction, CheckerClass, CheckerConfig, ChecksConfig, ErrdConfig, ProcConfig,
             ProcessAction, StartFailure,
@@ -34,6 +34,7 @@ pub(super) struct RawCheck {
     when: SpannedText,
     action: SpannedText,
     shared: Option<bool>,
+    local: Option<Spanned<bool>>,
     interval: SpannedText,
     timeout: SpannedText,
     restart_services: Option<String>,
@@ -139,7 +140,10 @@ fn checked(check: &RawCheck) -> Result<CheckerConfig, SpannedError> {
         let message = format!("unknown kind of check `{name}`; known: process, service, {known}");
         return Err((check.kind.span(), message));
     };
-    let kind = (scenario.example)(&check.ident);
+    let mut kind = (scenario.example)(&check.ident);
+    if let CheckerKind::Module(module) = &mut kind {
+        module.to.take_if(|_| check.local.as_ref().is_some_and(|it| *it.get_ref()));
+    }
     Ok(CheckerConfig {
         ident: check.ident.clone(),
         when: class(&check.when, scenario.when.clone())?,
@@ -201,7 +205,12 @@ pub(super) fn has_subject(
 
 /// Fails if a checker observes a further module that a scenario with several modules does not have.
 pub(super) fn watch_known_modules(all: &[RawCheck], of: &ClusterSetup) -> Result<(), SpannedError> {
-    for check in all.iter().filter(|check| check.kind.get_ref() == "module" && of.modules > 1) {
+    let is_further = |it: &&RawCheck| it.kind.get_ref() == "module" && of.modules > 1;
+    if let Some(local) = all.iter().filter(|it| !is_further(it)).find_map(|it| it.local.as_ref()) {
+        let message = "`local` needs `kind = \"module\"`, and a `count` above 1 in [module]";
+        return Err((local.span(), message.to_owned()));
+    }
+    for check in all.iter().filter(is_further) {
         let known =
             check.ident.parse().map_or(Ok(()), |module| super::names::has_module(module, of));
         known.map_err(|error| (check.kind.span(), error.to_string()))?;
@@ -279,6 +288,9 @@ pub(super) fn text(setup: &ClusterSetup) -> String {
         let _ = writeln!(out, "when = \"{}\"\naction = \"{}\"", check.when, check.action.word());
         let _ = writeln!(out, "shared = {}\ninterval = {}", check.shared, ms(check.interval));
         let _ = writeln!(out, "timeout = {}", ms(check.timeout));
+        if matches!(&check.kind, CheckerKind::Module(it) if it.to.is_none()) && setup.modules > 1 {
+            out.push_str("local = true\n");
+        }
     }
     out
 }
