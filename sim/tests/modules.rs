@@ -341,6 +341,41 @@ fn a_dependent_takes_its_dependency_along_when_its_disk_is_full() {
     );
 }
 
+/// Returns a [`dependent_pair`] whose nodes probe their paths to the clients.
+fn probing_dependent_pair() -> TestCluster {
+    paired(TestCluster::new(ClusterSetup { unattended: true, ..dependent_setup(&["m2"]) }))
+}
+
+#[test]
+fn a_dependent_takes_its_dependency_along_when_its_port_is_blocked() {
+    probing_dependent_pair().play(
+        r#"
+        after = "10s", weather = "a | c", drops = "tcp"
+        expect = "m2 b PRIM Ready, b runs", within = "60s"
+        hold = "m2 b PRIM Ready, b runs", for = "120s"
+        "#,
+    );
+}
+
+#[test]
+fn a_dependent_keeps_its_other_copy_current_if_the_card_for_clients_and_replication_hangs() {
+    let setup = ClusterSetup { unattended: true, nets: 2, ..dependent_setup(&["m2"]) };
+    paired(TestCluster::new(setup)).play(
+        r#"
+        after = "10s", cut = "a | all", net = 0
+        expect = "m2 b PRIM Ready, primary serves, b runs", within = "40s"
+        hold = "b runs, a idle", for = "60s"
+        "#,
+    );
+}
+
+#[test]
+fn a_dependent_with_a_blocked_port_does_not_hand_over_while_its_dependency_cannot_move() {
+    let mut w = probing_dependent_pair();
+    w.ask(A, Command::Switch { module: SECOND, switch: MaintenanceSwitch::Failover, on: false });
+    w.play("after = '10s', weather = 'a | c', drops = 'tcp'\nhold = 'a runs', for = '200s'");
+}
+
 #[test]
 fn a_dependency_returns_to_a_dependent_whose_other_copy_cannot_be_resynchronised() {
     let mut w = dependent_pair();

@@ -311,6 +311,8 @@ pub enum StartOutlook {
     /// It restarts the application in vain or cannot probe it, and would hand it over if the peer
     /// could start it.
     Futile,
+    /// Like `Good`, but a mirror that the application needs runs on the peer, and must move first.
+    AwaitsDependency,
 }
 
 /// Which process of the witness replies to a node. See `quorum/twins.rs`.

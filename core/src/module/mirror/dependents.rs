@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use super::{
-    Mirror, MirrorAction, MirrorMode,
+    FollowingProgress, Mirror, MirrorAction, MirrorMode,
     placement::{DOUBTFUL_DELAY, HANDICAP_DELAY, comparison},
 };
 use crate::{
@@ -18,7 +18,7 @@ use crate::{
     module::runner::ModuleKind,
     status::{Phase, State},
     time::Instant,
-    wire::message::{MirrorSummary, StartOutlook},
+    wire::message::{MirrorSummary, ServingFitness, StartOutlook},
 };
 
 /// It outlasts a stop of both nodes, but ends before the peer retries with the shipped settings.
@@ -49,23 +49,34 @@ pub enum DependentNeed {
     AnotherTry,
     /// The dependent is down because its dependencies run on different nodes.
     EitherNode,
-    /// The peer has a full disk or a dead network, which only the dependent suffers from.
+    /// The peer has a full disk or no path to the clients, which only the dependent suffers from.
     BetterHere,
     ThisNode,
     Peer,
+    /// The dependent runs here, and has failed on the peer.
+    StartsOnlyHere,
     /// The dependent runs here, and its disk on the peer is full.
     RoomOnlyHere,
 }
 
 impl DependentNeed {
+    pub(super) const fn is_for_this_node(self) -> bool {
+        !matches!(self, Self::Anywhere | Self::Peer)
+    }
+
     /// Adjusts the need to what all of the dependent's dependencies do on this node.
     #[must_use]
     pub fn among(self, dependencies: &[NeighbourRole]) -> Self {
         let has = |chance| dependencies.contains(&NeighbourRole::Follows(chance));
         match self {
-            Self::Peer | Self::RoomOnlyHere => self,
+            Self::Peer | Self::StartsOnlyHere | Self::RoomOnlyHere => self,
             _ if has(TakeoverChance::None) => Self::Anywhere,
-            Self::ThisNode | Self::AnotherTry if has(TakeoverChance::Doubtful) => Self::AnotherTry,
+            Self::ThisNode | Self::BetterHere | Self::AnotherTry
+                if has(TakeoverChance::Doubtful) =>
+            {
+                Self::AnotherTry
+            }
+            Self::PerhapsThisNode if has(TakeoverChance::Doubtful) => self,
             _ if has(TakeoverChance::Doubtful) => Self::Anywhere,
             Self::PerhapsThisNode | Self::AnotherTry
                 if dependencies.contains(&NeighbourRole::Serves) =>
@@ -95,6 +106,12 @@ impl Mirror {
         if self.application && is_peer_full && self.storage.lack_of_room().is_none() {
             return DependentNeed::RoomOnlyHere;
         }
+        let is_peer_doubtful = peer
+            .fitness
+            .is_some_and(|it| matches!(it.start, StartOutlook::Doubtful | StartOutlook::Futile));
+        if self.serving() && self.dependency.is_none() && is_peer_doubtful {
+            return DependentNeed::StartsOnlyHere;
+        }
         let waits = self.dependency.clone().is_some_and(|it| self.mode == MirrorMode::Waiting(it));
         let is_stranded = waits
             && self.runner.held.is_none()
@@ -112,23 +129,38 @@ impl Mirror {
         let is_fit =
             self.takeover_chance() == TakeoverChance::Good && self.storage.lack_of_room().is_none();
         let fails_there = peer.fitness.is_some_and(|it| it.start == StartOutlook::Futile);
+        // A cut-off primary holds its barriers for a while, so that this copy stays current.
+        let is_kept_current = self.mode
+            == MirrorMode::Secondary { data: FollowingProgress::Detached }
+            && self.shared_generation().is_some()
+            && self.settings.failover
+            && self.is_healthy()
+            && !self.has_failed_takeover();
         match is_stranded {
             _ if fails_there && is_fit && !self.clients.seems_cut_off() => DependentNeed::ThisNode,
             true if is_peer_out && !self.has_failed_takeover() => DependentNeed::ThisNode,
-            _ if (has_only_copy || is_fit) && self.is_better_off(peer) => DependentNeed::BetterHere,
+            _ if (has_only_copy || is_fit || is_kept_current) && self.is_better_off(peer) => {
+                DependentNeed::BetterHere
+            }
             true if is_peer_out => DependentNeed::AnotherTry,
+            _ if self.takeover_chance() == TakeoverChance::Doubtful && self.is_better_off(peer) => {
+                DependentNeed::AnotherTry
+            }
             true => DependentNeed::PerhapsThisNode,
             false if has_only_copy => DependentNeed::PerhapsThisNode,
-            false if peer.state != State::Stop && !is_fit => DependentNeed::Peer,
+            false if peer.state != State::Stop && (!is_fit || self.clients.seems_cut_off()) => {
+                DependentNeed::Peer
+            }
             false => DependentNeed::Anywhere,
         }
     }
 
     fn is_better_off(&self, peer: &MirrorSummary) -> bool {
         let own = self.fitness();
-        own.has_room
-            && !self.clients.seems_cut_off()
-            && peer.fitness.is_some_and(|it| !it.has_room || own.clients.exceeds(it.clients))
+        let is_worse = |peer: ServingFitness| {
+            !peer.has_room || own.clients.exceeds(peer.clients) || self.clients.has_better_paths()
+        };
+        own.has_room && !self.clients.seems_cut_off() && peer.fitness.is_some_and(is_worse)
     }
 
     pub const fn set_need_of_dependents(&mut self, need: DependentNeed) {
@@ -149,7 +181,10 @@ impl Mirror {
                 DOUBTFUL_DELAY.saturating_sub(since.since(self.runner.since)).max(HANDICAP_DELAY)
             }
             DependentNeed::PerhapsThisNode => DOUBTFUL_DELAY,
-            DependentNeed::Anywhere | DependentNeed::Peer | DependentNeed::RoomOnlyHere => return,
+            DependentNeed::Anywhere
+            | DependentNeed::Peer
+            | DependentNeed::StartsOnlyHere
+            | DependentNeed::RoomOnlyHere => return,
         };
         // While this application is starting, its dependents are rightly down.
         let may_move = self.summary().is_some_and(|it| it.phase == Phase::Ready && it.failover)

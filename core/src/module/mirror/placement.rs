@@ -41,6 +41,9 @@ pub(super) const DOUBTFUL_DELAY: Duration = Duration::from_mins(5);
 /// up to [`DOUBTFUL_DELAY`].
 const FIRST_GRAVE_DELAY: Duration = Duration::from_secs(30);
 
+/// How long a cut-off primary holds its barriers while its dependencies may move to the peer.
+const DEPENDENCY_LIMIT: Duration = Duration::from_mins(1);
+
 /// How long the stop scripts of a repair may keep a fit secondary waiting. The shipped scripts stop
 /// a failed application within a minute.
 const REPAIR_STOP_LIMIT: Duration = Duration::from_secs(90);
@@ -138,12 +141,30 @@ impl Mirror {
     /// Returns whether this primary seems to have lost its clients, and the peer could serve them.
     /// It must not make the peer outdated then, because replication may use the same interface.
     pub(super) fn is_about_to_yield(&self) -> bool {
+        let Some(peer) = self.summary().and_then(|it| it.fitness) else { return false };
+        let may_start = match peer.start {
+            StartOutlook::Good => true,
+            StartOutlook::AwaitsDependency => {
+                self.peer.heard_at < self.peer_lost_at + DEPENDENCY_LIMIT
+            }
+            StartOutlook::Doubtful | StartOutlook::Futile => false,
+        };
+        may_start && peer.has_room && self.is_cut_off_beside_successor()
+    }
+
+    fn is_cut_off_beside_successor(&self) -> bool {
         self.clients.seems_cut_off()
             && (self.clients.lacks_partner || !self.clients.own.is_heard())
             && matches!(self.mode, MirrorMode::Primary { .. })
             && self.settings.failover
             && self.has_successor()
-            && self.handicap().is_some()
+    }
+
+    /// Returns whether a rule's orderly stop would outdate the only node that clients reach. That
+    /// rule fires when a dependency has moved there first.
+    pub(super) fn must_leave_by_force(&self) -> bool {
+        self.is_cut_off_beside_successor()
+            && (self.peer.flow_is_down || self.link() == Some(SecondaryProgress::PeerLost))
     }
 
     pub fn takeover_chance(&self) -> TakeoverChance {
@@ -168,8 +189,10 @@ impl Mirror {
     fn start_outlook(&self) -> StartOutlook {
         if self.restarts_in_vain && !self.second_chance.is_offered() || self.lacks_checker() {
             StartOutlook::Futile
-        } else if self.has_failed_takeover() || self.application_obstacle().is_some() {
+        } else if self.has_failed_takeover() || self.no_address.is_some() {
             StartOutlook::Doubtful
+        } else if self.dependency.is_some() {
+            StartOutlook::AwaitsDependency
         } else {
             StartOutlook::Good
         }
@@ -191,10 +214,12 @@ impl Mirror {
         self.handicap_beside(self.summary()?.fitness.filter(|it| it.start == StartOutlook::Good)?)
     }
 
-    /// Describes a handicap that is bad enough to try a peer on which a start has failed.
+    /// Describes a handicap that is bad enough to try a peer on which a start has failed. A peer
+    /// that lacks a dependency would only hand the application back.
     fn grave_handicap(&self) -> Option<String> {
         let is_tried = self.is_gravely_handicapped() && self.settings.retries;
-        self.handicap_beside(self.summary()?.fitness.filter(|_| is_tried)?)
+        let peer = self.summary()?.fitness.filter(|it| it.start != StartOutlook::AwaitsDependency);
+        self.handicap_beside(peer.filter(|_| is_tried)?)
     }
 
     /// Returns whether the application would be no worse off here than on the peer.
@@ -219,8 +244,12 @@ impl Mirror {
         if self.clients.own.exceeds(peer.clients) || self.clients.has_better_paths() {
             return None;
         }
-        // A silent network does not show which end has failed. The witness does.
-        let is_cut_off = !self.reach.all_links && !self.reach.witness && peer.reaches_witness;
+        // A silent network does not show which end has failed. The witness does. This handicap is
+        // only a risk, so it counts less than a dependent that is down on the peer.
+        let is_cut_off = !self.reach.all_links
+            && !self.reach.witness
+            && peer.reaches_witness
+            && !self.need_of_dependents.is_for_this_node();
         let is_peer_cut_off = !self.reach.all_links
             && self.reach.witness
             && !peer.reaches_witness
@@ -320,7 +349,8 @@ impl Mirror {
         let may_move =
             is_peer_ready && self.settings.failover && self.summary().is_some_and(|it| it.failover);
         let sure = self.handicap().filter(|_| may_move || self.is_about_to_yield());
-        if may_move && !self.is_gravely_handicapped() {
+        // A try in vain interrupts the comparison of the paths, but not the problem.
+        if may_move && !self.is_gravely_handicapped() && self.clients.problem().is_none() {
             self.placement.grave_delay = FIRST_GRAVE_DELAY;
         }
         let is_doubtful = sure.is_none();

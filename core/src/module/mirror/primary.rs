@@ -122,6 +122,12 @@ impl Mirror {
             SecondaryProgress::Absent if follows && !ready && now >= self.admission.again_at => {
                 self.admit(now, full, out)
             }
+            // A full state disk may keep this node from recording that the peer is in sync.
+            SecondaryProgress::Absent
+                if ready && swap && !self.settings.procedure_options.replicated =>
+            {
+                self.hand_over(now, Actor::Automatic, out);
+            }
             SecondaryProgress::Absent if ready && !self.settings.procedure_options.replicated => {
                 self.persist(vec![RecordChange::PeerInSync], MirrorRecordPurpose::InSync, out);
             }

@@ -83,7 +83,11 @@ impl ModuleKind for Mirror {
         self.runner.held = Some(reason.clone());
         if serves {
             self.notify(EventKind::ActionCalled { action: ModuleAction::Wait, by: call.by }, out);
-            self.stop_to(now, &StopGoal::Wait(reason), true, out);
+            if self.must_leave_by_force() {
+                self.fence_to(now, StopGoal::Wait(reason), out);
+            } else {
+                self.stop_to(now, &StopGoal::Wait(reason), true, out);
+            }
         }
     }
 
