@@ -251,7 +251,10 @@ impl DirectEngine<'_> {
         if self.plan.setup.farm.is_some() {
             return self.farm_comes_back(limit);
         }
-        let last_man = self.plan.setup.mirror_nodes().find(|host| self.is_last_man(*host));
+        // A further module replicates nothing, so it cannot run without a vote.
+        let needs_vote = self.has_dependency();
+        let last_man =
+            self.plan.setup.mirror_nodes().find(|host| !needs_vote && self.is_last_man(*host));
         self.advance(settled);
         loop {
             self.advance(self.now + LOOK_PERIOD);
@@ -266,6 +269,7 @@ impl DirectEngine<'_> {
                 let is_owed = heir == Some(*host) && victim.is_none() && self.is_fit(*host);
                 (is_owed || self.could_serve(*host) || self.could_catch_up(*host))
                     && !self.awaits_settings(*host)
+                    && !self.awaits_unheard_dependency(*host)
                     && (last_man == Some(*host)
                         || !self.unavoidable_wait(*host).is_some_and(excuses))
             };

@@ -156,7 +156,8 @@ impl DirectEngine<'_> {
         let healed = self.control.settled
             && self.is_fully_up()
             && self.now > trials.disturbed + WITNESS_NOTICED;
-        let verdict = self.verdict_of(&self.members());
+        let limiting = self.verdict_of(&self.members()).dependency;
+        let verdict = self.verdict_on(limiting.as_deref(), &self.members());
         let deserved = healed && self.plan.setup.failover && self.holds(Condition::InSync);
         // After a failed start or stop, the verdict is right not to say "protected". This lasts
         // until the script has succeeded on that node.
@@ -203,6 +204,11 @@ impl DirectEngine<'_> {
 
     /// Returns the verdict that a console would compute if it could reach exactly these nodes.
     pub(super) fn verdict_of(&self, hosts: &[HostId]) -> Verdict {
+        self.verdict_on(None, hosts)
+    }
+
+    /// The same for the module with this name, or else for the first module.
+    fn verdict_on(&self, name: Option<&str>, hosts: &[HostId]) -> Verdict {
         let machines = hosts.iter().map(|host| &self.machines[host.index()]);
         let statuses = machines.filter(|machine| machine.is_live()).filter_map(|machine| {
             let at = machine.clock.local(self.now);
@@ -216,7 +222,8 @@ impl DirectEngine<'_> {
         });
         let module =
             statuses.iter().flat_map(|(status, _)| &status.modules).find(|it| it.module == MODULE);
-        Verdict::of(module.map_or("", |module| &module.name), &statements.collect::<Vec<_>>())
+        let name = name.or(module.map(|it| &*it.name)).unwrap_or_default();
+        Verdict::of(name, &statements.collect::<Vec<_>>())
     }
 
     pub(super) fn is_called_protected(&self) -> bool {

@@ -9,6 +9,7 @@
 use havre_core::{
     effect::ModuleRecord,
     generation::{CopyState, Relation, compare},
+    probe::Probe,
 };
 
 use super::DirectEngine;
@@ -96,7 +97,24 @@ impl DirectEngine<'_> {
             own.lineage.copy == CopyState::Consistent
                 && compare(&own.lineage, &peer.lineage) == Relation::LocalNewer
         };
-        one != other && !self.record(host).zip(self.record(host.other())).is_some_and(is_ahead)
+        // A further module has no data, so neither node is ahead with it.
+        one != other
+            && (self.has_dependency()
+                || !self.record(host).zip(self.record(host.other())).is_some_and(is_ahead))
+    }
+
+    /// Returns whether the application runs only beside a further module.
+    pub(super) fn has_dependency(&self) -> bool {
+        let is_local = |it: &Probe| matches!(it, Probe::Module { addr, .. } if addr.is_empty());
+        self.plan.setup.modules > 1 && self.checkers.iter().any(|it| is_local(&it.probe))
+    }
+
+    /// Returns whether the dependency may hold its lease on a peer that this node cannot ask for
+    /// it. That peer does not know whether this node could do better.
+    pub(super) fn awaits_unheard_dependency(&self, host: HostId) -> bool {
+        let hears = |from, to| (0..self.plan.setup.nets).any(|net| self.net.is_open(net, from, to));
+        let peer = host.other();
+        self.has_dependency() && self.is_live(peer) && !(hears(host, peer) && hears(peer, host))
     }
 
     /// Returns whether a node acknowledges writes without its dead peer, and so needs no vote to

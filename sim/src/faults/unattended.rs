@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use havre_core::{
     config::{
-        checker::{CheckerKind, PingChecker},
+        checker::{CheckerKind, ModuleChecker, PingChecker},
         module::{
             CheckAction, CheckerClass, CheckerConfig, ChecksConfig, ErrdConfig, ProcConfig,
             ProcessAction, StartFailure,
@@ -20,8 +20,8 @@ use crate::{
     disk::{DiskArea, DiskFaults},
     net::{HostId, LinkConditions, LinkProtocol},
     plan::{
-        CheckStep, ClusterSetup, DiskStep, PlanAction, PlanStep, RunPlan, ScriptFault, ScriptKind,
-        Selector, When,
+        CheckStep, ClusterSetup, DiskStep, FurtherModule, PlanAction, PlanStep, RunPlan,
+        ScriptFault, ScriptKind, Selector, When,
     },
     scenario::pair_steps,
     time::{SimTime, micros},
@@ -79,9 +79,15 @@ pub(super) fn plan(seed: u64) -> RunPlan {
         return super::farm::unattended::plan(seed);
     }
     let mut draw = DrawSequence { chance: Chance::new(seed, DrawPurpose::Plan, 10), number: 0 };
-    let setup = setup(&mut draw);
+    let mut setup = setup(&mut draw);
     if seed.is_multiple_of(CHANGE_RARITY) {
         return super::members::lone_change(format!("unattended {seed}"), setup, &mut draw);
+    }
+    let has_router = !setup.checks.checkers.is_empty();
+    // Half of the second modules are a dependency of the first.
+    if !seed.is_multiple_of(2) {
+        let dependencies = Vec::from_iter(setup.further_modules().map(dependency_on));
+        setup.checks.checkers.extend(dependencies);
     }
     let (mut steps, mut at) = (pair_steps(), FIRST_FAULT_US);
     for _ in 0..draw.between(1, 8) {
@@ -97,7 +103,6 @@ pub(super) fn plan(seed: u64) -> RunPlan {
             Handicap,
             ClientsAway,
         ]);
-        let has_router = !setup.checks.checkers.is_empty();
         let trouble = if trouble == RouterAway && !has_router { ClientsAway } else { trouble };
         at = add(trouble, at, &mut draw, &mut steps) + draw.between(0, 15_000_000);
     }
@@ -178,6 +183,19 @@ pub(super) fn checks(class: CheckerClass) -> ChecksConfig {
     checks.failover.period = Duration::from_millis(500);
     checks.failover.handle_time = Duration::from_millis(1_500);
     checks
+}
+
+/// Returns the checker that lets the application run only beside `module`.
+fn dependency_on(module: FurtherModule) -> CheckerConfig {
+    CheckerConfig {
+        ident: module.to_string(),
+        when: CheckerClass::Pre,
+        action: CheckAction::Wait,
+        shared: false,
+        interval: Duration::from_secs(1),
+        timeout: Duration::from_secs(1),
+        kind: CheckerKind::Module(ModuleChecker { name: module.to_string(), to: None }),
+    }
 }
 
 /// Adds the steps of one trouble, and returns the time of the last.
