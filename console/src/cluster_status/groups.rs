@@ -22,8 +22,8 @@ pub(crate) fn with_needed_mirrors<'a>(node: &'a NodeStatus, name: &'a str) -> Ve
     needed.chain([name]).collect()
 }
 
-/// Returns the other mirrors that must have the same two nodes as the mirror `name`, because a chain
-/// of dependencies in either direction ties them to it.
+/// Returns the other mirrors that must have the same two nodes as the mirror `name`, because a
+/// chain of dependencies in either direction ties them to it.
 pub(crate) fn tied_mirrors<'a>(node: &'a NodeStatus, name: &'a str) -> Vec<&'a str> {
     let needs = |one: &str, other: &str| with_needed_mirrors(node, one).contains(&other);
     needed_modules(name, |known| {
