@@ -319,7 +319,8 @@ fn a_mirror_moves_together_with_the_mirror_that_depends_on_it() {
     let userconfig = format!(
         r#"<safe><service mode="mirror" boot="auto" maxloop_retry="5s"><heart pulse="100ms"
         timeout="3s"><heartbeat name="net0"/></heart><rfs async="none">
-        <replicated dir="{disk}/files"/></rfs><check><module name="demo"/></check></service></safe>"#
+        <replicated dir="{disk}/files"/></rfs>
+        <check><module name="demo"/></check></service></safe>"#
     );
     fs::create_dir_all(package.join("conf")).expect("it can be made");
     fs::write(package.join("conf/userconfig.xml"), userconfig).expect("it can be written");
