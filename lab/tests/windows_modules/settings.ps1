@@ -18,6 +18,7 @@ $null = New-Item -ItemType Directory $data/mysql
 Set-Content $ini '[mysqld]', "datadir=$data/"
 Expect passes mariadb/postconfig ''
 Expect passes mariadb/start_prim 'start MySQL80'
+Expect-PortCheck mariadb 3306
 Set-Content $ini '[client]', 'port=1', '[mysqld]', 'port=2', 'skip-networking', 'sync_binlog=0',
     'bind-address=10.0.0.1'
 Expect passes mariadb/start_prim '*datadir had*port had*sync_binlog had*skip_n*bind_address had*start*'
@@ -272,6 +273,7 @@ Expect passes firebird/postconfig ''
 Expect passes firebird/start_prim '*shop had changed*'
 $env:SAFEUSERVAR, $env:COMPUTERNAME = $PWD, 'NODE1'
 Expect passes firebird/start_prim 'start fb4'
+Expect-PortCheck firebird 3050
 
 # PostgreSQL
 $env:SERVICES, $env:DIRECTORIES = 'pg17', "$PWD/pg `$1"
@@ -294,6 +296,8 @@ if ($Registry.pg17.ImagePath -ne "$command -o `"-F -c fsync=on -c synchronous_co
 }
 Add-Service pg17 $command
 Expect passes postgresql/start_prim '*synchronous_commit had changed*'
+Add-Content $env:DIRECTORIES/postgresql.conf "listen_addresses = '*'", 'port = 5433'
+Expect-PortCheck postgresql 5433
 if ($Registry.pg17.ImagePath -ne "$command -o `"-c synchronous_commit=on`"") {
     throw $Registry.pg17.ImagePath
 }
@@ -325,6 +329,7 @@ Expect passes sqlserver/postconfig ''
 $Registry.Parameters.SQLArg0, $Registry.Tcp.Enabled, $Registry.IPAll.TcpPort = '-dC:\m.mdf', 0, ''
 Expect passes sqlserver/start_prim '*-d had changed*TcpPort had*TCP/IP had*start MSSQLSERVER'
 Expect passes sqlserver/start_prim 'start MSSQLSERVER'
+Expect-PortCheck sqlserver 1433
 Expect passes sqlserver/start_prim '*already runs*kill MSSQLSERVER start MSSQLSERVER'
 (New-Item sql/old.mdf).CreationTime = '2020-01-01'
 $Registry.Parameters.SQLArg0 = "-d$PWD/sql/old.mdf"

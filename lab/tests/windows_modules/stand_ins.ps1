@@ -50,6 +50,19 @@ function Expect-Same([string] $Found, [string] $Pattern) {
     if ($Found -notlike $Pattern) { throw "$((Get-PSCallStack)[1].Location): found $Found" }
 }
 
+# Expects a start to end at once, and only, while another program listens on the $Port.
+$global:Sockets = @()
+function netstat.exe { 'Aktive Verbindungen', '' + $Sockets }
+function Expect-PortCheck([string] $Module, [int] $Port) {
+    $global:Sockets = "  TCP  127.0.0.2:$Port  0.0.0.0:0  LISTENING  5", "  UDP  0.0.0.0:$Port  *:*  6",
+        "  TCP  0.0.0.0:${Port}0  0.0.0.0:0  LISTENING  7"
+    Expect passes $Module/start_prim '*start *'
+    $global:Sockets += "  TCP    0.0.0.0:$Port    0.0.0.0:0    ABHOEREN    8"
+    Expect fails $Module/start_prim "another program listens on 0.0.0.0:${Port}: * -Id 8"
+    $global:Sockets = @()
+    Expect passes $Module/start_prim '*start *'
+}
+
 $global:Installed = [ordered] @{}
 function Get-Service { $Installed.Values }
 function Add-Service([string] $Name, [string] $Command, [string] $Account = 'LocalSystem') {

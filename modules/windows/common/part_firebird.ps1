@@ -169,6 +169,11 @@ function Import-StoppedStray([object] $Service) {
 }
 
 # An update can reset SecurityDatabase, but only an administrator points an alias at another file.
+function Get-Endpoint([object] $Service) {
+    $port = Get-PortInEffect $Service (Get-Setting $Service RemoteServicePort 3050)
+    "$(Get-Setting $Service RemoteBindAddress):$port"
+}
+
 function Test-Importable([string] $Name) { $Name -ne 'SecurityDatabase' }
 
 function Test-Data([object] $Service, [string] $Name, [string] $Place) {

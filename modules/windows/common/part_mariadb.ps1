@@ -234,6 +234,13 @@ function Get-Address([hashtable] $Server) {
     (Get-Setting $Server bind_address).Split(',')[0] -replace '^(\*|0\.0\.0\.0|::|)$', '127.0.0.1'
 }
 
+function Get-Endpoint([object] $Service) {
+    $server = Get-Server $Service
+    if ((Get-Setting $server skip_networking) -in 'on', '1', 'true') { return }
+    $port = Get-PortInEffect $Service (Get-Setting $server port 3306)
+    Split-List (Get-Setting $server bind_address '*') | ForEach-Object { "${_}:$port" }
+}
+
 function Get-ClientOption([object] $Service, [hashtable] $Server) {
     '--protocol=TCP', "--host=$(Get-Address $Server)",
         "--port=$(Get-PortInEffect $Service (Get-Setting $Server port 3306))"

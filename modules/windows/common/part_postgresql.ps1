@@ -157,6 +157,16 @@ function Import-StoppedStray([object] $Service) {
     }
 }
 
+# With another program on its IPv4 port, the server would run on IPv6 alone. The options -p and -h
+# are not settings of the form NAME=VALUE, so they leave the endpoint unknown.
+function Get-Endpoint([object] $Service) {
+    $all = @('port=5432', 'listen_addresses=localhost') + @(Get-Setting $Service)
+    if ($all -cmatch '^-[phi]') { return }
+    $port, $addresses = 'port', 'listen_addresses' |
+        ForEach-Object { @($all -like "$_=*")[-1] -replace '^\w+=' }
+    Split-List $addresses | ForEach-Object { "${_}:$port" }
+}
+
 function Assert-Answer([object] $Service) {
     # Lines 4 and 6 hold the server's port and its first address (src/include/utils/pidfile.h).
     $lock = @(Read-File "$(Get-DataDirectory $Service)/postmaster.pid")

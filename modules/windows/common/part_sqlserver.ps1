@@ -121,6 +121,12 @@ function Get-VitalSetting([object] $Service) {
     Format-Setting access TCP/IP (Get-Key "$key\$Tcp").Enabled
 }
 
+function Get-Endpoint([object] $Service) {
+    $key = "$(Get-InstanceKey $Service)\$Tcp"
+    if ((Get-Key $key).ListenOnAllIPs -eq 0) { return }
+    Split-List (Get-PortInEffect $Service (Get-Key "$key\IPAll").TcpPort) | ForEach-Object { "*:$_" }
+}
+
 function Test-Older([string] $Place, [string] $Original) { Test-WrittenSince $Original $Place }
 
 function Test-Importable([string] $Name) { $true }

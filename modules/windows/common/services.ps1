@@ -4,6 +4,7 @@
 # $Title, and $Pattern, which matches the name or the program of the application's service. It may
 # define these functions, which receive that service:
 #   Assert-Node     reports what is wrong with this node (confcheck)
+#   Get-Endpoint    returns each ADDRESS:PORT on which the application would listen
 #   Complete-Start  runs when Windows reports the service as running, before the next one starts
 #   Assert-Answer   throws if the application does not respond (the checker)
 #   Complete-Stop   runs when all services have stopped
@@ -69,6 +70,24 @@ function Invoke-Part([string] $Step, [object[]] $Services) {
             if (Test-Path "function:$Step") { foreach ($service in $own) { & $Step $service } }
         }
     }
+}
+
+# Throws if another program listens where the service would. Windows lets one address share a port
+# with "all addresses", so only an equal address counts. An edited file may be the cause, and only a
+# failed start undoes that edit.
+function Assert-FreePort([object] $Service) {
+    try {
+        if (Invoke-Part Get-SettingsFile $Service | Where-Object { Test-Edited $_ }) { return }
+        $needed = @(Invoke-Part Get-Endpoint $Service) -replace '^\*?:(?=\d+$)', '0.0.0.0:'
+        # The state is translated, but only a listener has the remote port 0.
+        $listeners = @(if ($needed) { netstat.exe -ano }) -match '^\s*TCP\s+\S+\s+\S+:0\s'
+        $taken = @($listeners | Where-Object { (-split $_)[1] -in $needed })
+    } catch {
+        return Write-Verbose 'The start reports what is wrong.'
+    }
+    if (-not $taken) { return }
+    $fields = -split $taken[0]
+    throw "another program listens on $($fields[1]): find it with: Get-Process -Id $($fields[-1])"
 }
 
 # Runs a program for up to $LimitS seconds. Returns its Lines of output and its exit Code, which is

@@ -10,6 +10,8 @@ try {
         & "${env:SAFE}havre.exe" application kill "--services=$name"
         if ($LASTEXITCODE -ne 0) { exit 1 }
     }
+    # A start writes before it binds, which would outdate the other node's copy in vain.
+    foreach ($service in Get-ModuleService) { Assert-FreePort $service }
     foreach ($name in Split-List $env:SERVICES) {
         Invoke-StartOrFallBack $name {
             param($Name)
