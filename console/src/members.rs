@@ -266,14 +266,17 @@ async fn commit<'a>(
         .edited(&request.edit, &request.also_remove, nonce)
         .map_err(|error| unchanged(&error))?;
     if let LayoutEdit::Place { module, nodes } = &request.edit {
-        let modules = moving::with_tied_mirrors(console, module, nodes).await;
-        for module in &modules {
-            layout.also_place(module, nodes).map_err(|error| unchanged(&error))?;
-            let tried = adoption::try_on_new_nodes(console, l, module, nodes).await;
-            tried.map_err(|error| unchanged(&format!("{error:#}")))?;
-        }
-        let copied = moving::precopy(console, &modules, nodes, shown).await;
-        copied.map_err(|error| unchanged(&format!("{error:#}")))?;
+        let prepared = async {
+            // This also waits for the API of a node that has just applied another change.
+            adoption::try_on_new_nodes(console, l, module, nodes).await?;
+            let modules = moving::with_tied_mirrors(console, module, nodes).await?;
+            for companion in modules.iter().filter(|it| *it != module) {
+                layout.also_place(companion, nodes)?;
+                adoption::try_on_new_nodes(console, l, companion, nodes).await?;
+            }
+            moving::precopy(console, &modules, nodes, shown).await
+        };
+        prepared.await.map_err(|error| unchanged(&format!("{error:#}")))?;
     }
     let bundle = console.membership.invite(&mut layout, now_ms())?;
     let port = console.ports.console.unwrap_or(CONSOLE_PORT_DEFAULT);

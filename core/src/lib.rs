@@ -64,6 +64,7 @@
 //! | When does a flush (fsync) return? | `replication/source/foreground.rs` | `wait_for_barrier` |
 //! | When does the secondary acknowledge a write? | `replication/target.rs` | `acknowledge` |
 //! | What does a resync copy? | `replication/source/resync.rs` | `begin_pass` |
+//! | When do the copies before a move end? | `replication/joint_copy.rs` | `progress` |
 //! | What happens when a checker fails? | `checks/failover.rs` | `decide` |
 //! | When is the restart limit reached? | `checks/restart_limit.rs` | `detected` |
 //! | Is a mirror protected? | `verdict/mirror.rs` | `weakness` |

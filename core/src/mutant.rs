@@ -181,6 +181,8 @@ mutants! {
     PrecopyHoldsNothing,
     /// A region counts as pre-copied although it has changed since its pass began.
     PrecopyMissesChanges,
+    /// A ready pre-copy gets no further passes while another mirror's first pass runs.
+    PrecopyRestsEarly,
     /// Without a witness, a secondary takes over from a primary that has not recorded the resync.
     TakesOverUnrecorded,
     /// A secondary reconnects because of a heartbeat that predates the primary's record.

@@ -11,6 +11,7 @@
 
 pub mod intent;
 pub mod item;
+pub mod joint_copy;
 pub mod label;
 pub mod quarantine;
 pub mod record;

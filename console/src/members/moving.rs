@@ -2,7 +2,7 @@
 //! secondary protects the mirror until only a short resync is left (docs/adr/0033-pre-copy.md).
 //! Mirrors that depend on each other move in one change.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use axum::{Json, extract::State, routing::post};
@@ -11,7 +11,9 @@ use havre_core::{
     effect::PrecopyProgress,
     generation::Generation,
     ids::ModuleId,
+    replication::joint_copy::{CopyTurn, JointCopy},
     status::{ModuleStatus, State as ModuleState},
+    time::Instant,
 };
 use havre_runtime::{
     api::{client::ClientError, routes::RefusedRequest},
@@ -39,8 +41,6 @@ const POLL_PERIOD: Duration = Duration::from_millis(250);
 /// The copy is given up after this many failures. Each is followed by a pause.
 const FAILURES_MAX: u32 = 3;
 const FAILURE_PAUSE: Duration = Duration::from_secs(5);
-/// A ready copy is continued after this time, well before the primary would forget it.
-const REST_MAX: Duration = Duration::from_mins(3);
 const CANCEL_LIMIT: Duration = Duration::from_mins(1);
 
 /// A move whose data are being copied. The cluster's layout has not changed yet.
@@ -178,18 +178,17 @@ pub(super) async fn with_tied_mirrors(
     console: &Console,
     module: &str,
     nodes: &[String],
-) -> Vec<String> {
+) -> Result<Vec<String>> {
     let mut modules = vec![module.to_owned()];
-    // A silent node among `nodes` ends the move at its next step.
     for node in console.nodes().iter().filter(|it| nodes.len() == 2 && nodes.contains(it)) {
-        if let Ok(snapshot) = console.client(node).status().await
-            && snapshot.node.modules.iter().any(|it| it.name == module)
-        {
+        // A node without a reply may be the only one that knows the dependencies.
+        let snapshot = console.client(node).status().await.with_context(|| node.clone())?;
+        if snapshot.node.modules.iter().any(|it| it.name == module) {
             modules.extend(tied_mirrors(&snapshot.node, module).into_iter().map(str::to_owned));
             break;
         }
     }
-    modules
+    Ok(modules)
 }
 
 /// Fills the new node among `nodes`. Leaves out a mirror that has no protection to keep, and does
@@ -228,9 +227,9 @@ pub(super) async fn precopy<'a>(
 
 async fn copy(console: &Console, mirrors: &[MirrorMove]) -> Result<()> {
     let (pending, mut failures) = (&console.state::<MembersState>().pending_move, 0);
-    let mut readiness = vec![CopyReadiness::NotYet; mirrors.len()];
+    let (mut joint, begun) = (JointCopy::new(mirrors.len()), std::time::Instant::now());
     while pending.borrow().as_ref().is_some_and(|it| !it.is_cancelled) {
-        match poll(console, mirrors, &mut readiness).await {
+        match poll(console, mirrors, &mut joint, || Instant::ZERO + begun.elapsed()).await {
             Ok(PrecopyProgress::Copying { pass, bytes }) => {
                 pending.send_modify(|it| {
                     it.iter_mut().for_each(|it| (it.pass, it.bytes) = (pass, bytes))
@@ -239,7 +238,9 @@ async fn copy(console: &Console, mirrors: &[MirrorMove]) -> Result<()> {
             }
             Ok(PrecopyProgress::Ready) => return Ok(()),
             Err((_, error)) if failures + 1 == FAILURES_MAX => return Err(error),
-            Err((mirror, error)) => {
+            Err((index, error)) => {
+                joint.note_failure(index);
+                let mirror = &mirrors[index];
                 let (module, error) = (&mirror.module, format!("{error:#}"));
                 tracing::warn!(module, error, "the copy for a move is tried again");
                 failures += 1;
@@ -252,54 +253,31 @@ async fn copy(console: &Console, mirrors: &[MirrorMove]) -> Result<()> {
     bail!("the move was cancelled")
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum CopyReadiness {
-    NotYet,
-    /// Further passes run, because another mirror was not ready.
-    Refreshing,
-    SeenAt(Instant),
-}
-
-/// Continues all copies, and finishes them when all are ready. Returns the progress of the one that
-/// is furthest behind, or the one that has failed.
-async fn poll<'a>(
+/// Runs one round of the copies, and finishes them when all are ready. Returns their progress, or
+/// the mirror whose copy has failed.
+async fn poll(
     console: &Console,
-    mirrors: &'a [MirrorMove],
-    readiness: &mut [CopyReadiness],
-) -> Result<PrecopyProgress, (&'a MirrorMove, anyhow::Error)> {
-    let (mut passes, is_last_round) = (Vec::new(), !readiness.contains(&CopyReadiness::NotYet));
-    for (mirror, ready) in mirrors.iter().zip(readiness) {
-        // A ready copy rests in the last round, because busy mirrors might never be ready at once.
-        if matches!(*ready, CopyReadiness::SeenAt(at) if is_last_round && at.elapsed() < REST_MAX)
+    mirrors: &[MirrorMove],
+    joint: &mut JointCopy,
+    now: impl Fn() -> Instant,
+) -> Result<PrecopyProgress, (usize, anyhow::Error)> {
+    for (index, (mirror, turn)) in mirrors.iter().zip(joint.begin_round(now())).enumerate() {
+        if turn == CopyTurn::Rest
             && mirror.ask(console, &mirror.newcomer, MoveStep::Renew).await.is_ok()
         {
             continue;
         }
-        *ready = match mirror.advance(console).await {
-            Ok(Some(PrecopyProgress::Copying { pass, bytes })) => {
-                passes.push((pass, bytes));
-                if pass == 1 || *ready == CopyReadiness::NotYet {
-                    CopyReadiness::NotYet
-                } else {
-                    CopyReadiness::Refreshing
-                }
-            }
-            // A mirror without replicated data reports nothing.
-            Ok(Some(PrecopyProgress::Ready) | None) => CopyReadiness::SeenAt(Instant::now()),
-            Err(error) => {
-                *ready = CopyReadiness::NotYet;
-                return Err((mirror, error));
-            }
-        };
+        let progress = mirror.advance(console).await.map_err(|error| (index, error))?;
+        // A mirror without replicated data reports nothing.
+        joint.note(now(), index, progress.unwrap_or(PrecopyProgress::Ready));
     }
-    if let Some((pass, bytes)) = passes.into_iter().min_by_key(|it| it.0) {
-        return Ok(PrecopyProgress::Copying { pass, bytes });
+    if joint.progress() == PrecopyProgress::Ready {
+        for (index, mirror) in mirrors.iter().enumerate() {
+            let finished = mirror.ask(console, &mirror.newcomer, MoveStep::Finish).await;
+            finished.map_err(|error| (index, error))?;
+        }
     }
-    for mirror in mirrors {
-        let finished = mirror.ask(console, &mirror.newcomer, MoveStep::Finish).await;
-        finished.map_err(|error| (mirror, error))?;
-    }
-    Ok(PrecopyProgress::Ready)
+    Ok(joint.progress())
 }
 
 impl MirrorMove {

@@ -7,6 +7,7 @@ use havre_core::{
     effect::{Outcome, PrecopyProgress},
     ids::{NodeId, OpId, Seq},
     replication::{
+        joint_copy::{CopyTurn, JointCopy},
         source::PassReport,
         stream::{StreamElement, ToSource, ToTarget},
     },
@@ -22,6 +23,9 @@ use super::{BEGINNING, FileFault, FileNode, FilePair, FileRunOptions, Secondary}
 use crate::files::script::{FileScript, FileStep, PairEvent};
 
 const NEWCOMER: NodeId = NodeId(2);
+/// The longest pass, and the time between two rounds in which no pass has run.
+const PASS_MAX: Duration = Duration::from_secs(30);
+const ROUND: Duration = Duration::from_secs(20);
 
 /// What a move has done.
 #[derive(Debug, Clone, Copy, Default)]
@@ -55,13 +59,12 @@ pub fn run_with_move(script: &FileScript, seed: u64) -> Result<MoveTally, (FileF
     let mut moving =
         MovingPair { pair, newcomer, script, played: Vec::new(), replies, rarity, breaks_after: 0 };
     moving.play_up_to(20);
-    let mut passes = 0;
     // One move in four waits for another mirror, whose copy takes longer.
-    for wait_s in [0, 240].into_iter().take(1 + usize::from(moving.pair.rng.below(4) == 0)) {
-        moving.pair.primary.now += Duration::from_secs(wait_s);
-        passes += moving.precopy().map_err(|fault| (fault, FileScript(moving.played.clone())))?;
-        moving.play_up_to(6);
-    }
+    let has_companion = moving.pair.rng.below(4) == 0;
+    let companion_s = if has_companion { moving.pair.rng.below(400) } else { 0 };
+    let passes = moving.precopy(moving.pair.primary.now + Duration::from_secs(companion_s));
+    let passes = passes.map_err(|fault| (fault, FileScript(moving.played.clone())))?;
+    moving.play_up_to(6);
     let MovingPair { mut pair, newcomer, played, .. } = moving;
     pair.primary.become_standalone();
     pair.exchange();
@@ -88,13 +91,33 @@ impl MovingPair {
         }
     }
 
-    /// Returns the number of passes.
-    fn precopy(&mut self) -> Result<u32, FileFault> {
-        let (mut passes, mut span) = (0, Duration::from_secs(self.pair.rng.below(30)));
-        while self.pair.primary.continue_precopy(NEWCOMER, "")
-            != Outcome::Precopy(PrecopyProgress::Ready)
-        {
-            let Some(pass) = self.pair.primary.pass.take() else { continue };
+    /// Copies until this mirror and its companion are ready. Returns the number of passes.
+    fn precopy(&mut self, companion_ready: Instant) -> Result<u32, FileFault> {
+        let mut span = Duration::from_secs(self.pair.rng.below(PASS_MAX.as_secs()));
+        let (mut joint, mut passes, mut copied_at) = (JointCopy::new(2), 0, Instant::ZERO);
+        loop {
+            let now = self.pair.primary.now;
+            if joint.begin_round(now)[0] == CopyTurn::Continue {
+                match self.pair.primary.continue_precopy(NEWCOMER, "") {
+                    Outcome::Precopy(progress) => joint.note(now, 0, progress),
+                    _ => joint.note_failure(0),
+                }
+            }
+            let copying = PrecopyProgress::Copying { pass: 1, bytes: 0 };
+            joint.note(
+                now,
+                1,
+                if now < companion_ready { copying } else { PrecopyProgress::Ready },
+            );
+            if joint.progress() == PrecopyProgress::Ready {
+                let is_close = now <= copied_at + PASS_MAX + ROUND;
+                let late = "the pre-copy has fallen behind while it waited for another mirror";
+                return is_close.ok_or(FileFault::ResyncFailed(late.to_owned())).map(|()| passes);
+            }
+            let Some(pass) = self.pair.primary.pass.take() else {
+                self.pair.primary.now += ROUND;
+                continue;
+            };
             self.breaks_after = 1 + self.pair.rng.below(1_000);
             self.pair.primary.pass_report = match self.run_pass(pass) {
                 Ok(()) => PassReport::Durable,
@@ -102,10 +125,9 @@ impl MovingPair {
                 Err(error) => return Err(FileFault::ResyncFailed(error.to_string())),
             };
             self.pair.primary.now += span;
-            (passes, span) = (passes + 1, span / 2);
+            (passes, span, copied_at) = (passes + 1, span / 2, now);
             self.play_up_to(3);
         }
-        Ok(passes)
     }
 
     fn run_pass(&mut self, pass: PrecopyPass) -> Result<(), ReplicationError> {
