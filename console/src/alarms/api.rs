@@ -121,7 +121,8 @@ async fn list(State(console): ConsoleState, l: Language) -> Json<AlarmsReply> {
 pub(super) async fn overview(console: &Console, l: Language) -> AlarmsReply {
     let mut shown = console.state::<AlarmState>().shown.lock().await;
     if shown.as_ref().is_none_or(|(at, _)| at.elapsed() > SHOWN_FRESH) {
-        *shown = Some((Instant::now(), courier::of_other_nodes(console, SHOWN_TIMEOUT).await));
+        let others = courier::of_other_nodes(console, SHOWN_TIMEOUT).await;
+        *shown = Some((Instant::now(), others.all));
     }
     let mut deliveries = console.state::<AlarmState>().deliveries();
     deliveries.extend(shown.iter().flat_map(|(_, theirs)| theirs.clone()));

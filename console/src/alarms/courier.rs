@@ -2,13 +2,15 @@
 //!
 //! To avoid duplicates, a node first marks its delivery as being sent, and then fetches the
 //! deliveries of the other nodes. If two nodes try at the same time, at least one of them sees the
-//! other and backs off. If a node fails to send, another node can try.
+//! other and backs off. If a node fails to send, another node can try. A node whose heartbeats arrive
+//! may be sending although it does not reply, so the others wait a little for it.
 
 use std::{sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use havre_core::event::EventLevel;
 use havre_runtime::{
+    api::client::ClientError,
     events::{
         log::{LogEntry, NODE_LOG},
         time::now_ms,
@@ -39,6 +41,25 @@ const AGE_MAX: Duration = Duration::from_secs(3_600);
 /// for `YIELDING_MAX` in total, it sends anyway.
 const STEP_BACK: Duration = Duration::from_millis(400);
 const YIELDING_MAX: Duration = Duration::from_secs(45);
+/// A node waits so long for the reply of a live node, because a late alarm is worse than two.
+const DOUBT_MAX: Duration = Duration::from_secs(15);
+
+/// What the other nodes say about their deliveries, with times on the local clock.
+#[derive(Default)]
+pub(super) struct OtherDeliveries {
+    pub(super) all: Vec<AlarmDelivery>,
+    /// Whether a node that sends heartbeats has not replied.
+    lacks_live_node: bool,
+}
+
+impl OtherDeliveries {
+    /// Returns whether a node may send to `receiver` after it has waited so long for its turn.
+    fn leave_turn(&self, receiver: &str, waited: Duration) -> bool {
+        let mut rivals = self.all.iter().filter(|other| other.receiver == receiver);
+        let is_taken = rivals.any(|other| other.stage == DeliveryStage::Sending);
+        waited > YIELDING_MAX || !(is_taken || self.lacks_live_node && waited < DOUBT_MAX)
+    }
+}
 
 /// Sends the receiver's pending alarms, and returns when none is left.
 pub(super) async fn work(console: Arc<Console>, receiver: String) {
@@ -131,12 +152,11 @@ async fn take_turn(console: &Console, alarm: &mut OutboxEntry) -> bool {
     let begun = Instant::now();
     loop {
         advance(console, alarm, DeliveryStage::Sending);
-        let mut all = of_other_nodes(console, ASKING_TIMEOUT).await;
-        let mut rivals = all.iter().filter(|other| other.receiver == alarm.delivery.receiver);
-        let is_free = rivals.all(|other| other.stage != DeliveryStage::Sending);
-        all.extend(console.state::<AlarmState>().deliveries());
+        let others = of_other_nodes(console, ASKING_TIMEOUT).await;
+        let is_free = others.leave_turn(&alarm.delivery.receiver, begun.elapsed());
+        let all = [others.all, console.state::<AlarmState>().deliveries()].concat();
         let is_needless = alarm.delivery.is_needless(&all);
-        if is_needless || is_free || begun.elapsed() > YIELDING_MAX {
+        if is_needless || is_free {
             return !is_needless;
         }
         advance(console, alarm, DeliveryStage::Waiting);
@@ -144,17 +164,35 @@ async fn take_turn(console: &Console, alarm: &mut OutboxEntry) -> bool {
     }
 }
 
-/// Returns the deliveries of the other nodes that reply in time, with times on the local clock.
-pub(super) async fn of_other_nodes(console: &Console, limit: Duration) -> Vec<AlarmDelivery> {
+/// Asks the other nodes that respond or send heartbeats, and waits for up to `limit`.
+pub(super) async fn of_other_nodes(console: &Console, limit: Duration) -> OtherDeliveries {
     let cluster_status = console.cluster_status();
+    let own = cluster_status.node(console.own_name()).and_then(NodeOverview::current);
+    let is_live = |node: &NodeOverview| {
+        let mut peers =
+            own.iter().flat_map(|it| &it.snapshot.node.modules).flat_map(|it| &it.peers);
+        peers.any(|peer| peer.name == node.name && peer.alive)
+    };
     let others = cluster_status.nodes.iter().filter(|node| node.name != console.own_name());
-    let asked: Vec<_> = others.map(|node| timeout(limit, of_node(console, node))).collect();
-    join_all(asked).await.into_iter().filter_map(|answer| answer.ok()?).flatten().collect()
+    let others: Vec<_> = others.filter(|node| node.current().is_some() || is_live(node)).collect();
+    let asked: Vec<_> = others.iter().map(|node| timeout(limit, of_node(console, node))).collect();
+    let mut found = OtherDeliveries::default();
+    for (node, reply) in others.iter().zip(join_all(asked).await) {
+        match reply {
+            Ok(Some(deliveries)) => found.all.extend(deliveries),
+            _ => found.lacks_live_node |= is_live(node),
+        }
+    }
+    found
 }
 
 async fn of_node(console: &Console, node: &NodeOverview) -> Option<Vec<AlarmDelivery>> {
-    let offset_ms = node.current()?.clock_offset_ms.unwrap_or(0);
-    let mut all: Vec<AlarmDelivery> = console.client(&node.name).get(DELIVERIES).await.ok()?;
+    let offset_ms = node.answer.as_ref().and_then(|it| it.clock_offset_ms).unwrap_or(0);
+    let mut all: Vec<AlarmDelivery> = match console.client(&node.name).get(DELIVERIES).await {
+        // A release without this route sends no alarms.
+        Err(ClientError::UnknownRoute) => Vec::new(),
+        reply => reply.ok()?,
+    };
     all.iter_mut().for_each(|delivery| delivery.correct(offset_ms));
     Some(all)
 }
@@ -195,5 +233,18 @@ fn store(console: &Console, alarm: &OutboxEntry) {
     let Some(outbox) = outboxes.get_mut(&alarm.delivery.receiver) else { return };
     if let Some(kept) = outbox.alarms.iter_mut().find(|kept| kept.number == alarm.number) {
         kept.delivery = alarm.delivery.clone();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_live_node_that_does_not_reply_delays_an_alarm_but_cannot_suppress_it() {
+        assert!(OtherDeliveries::default().leave_turn("relay", Duration::ZERO));
+        let doubtful = OtherDeliveries { lacks_live_node: true, ..Default::default() };
+        assert!(!doubtful.leave_turn("relay", ASKING_TIMEOUT));
+        assert!(doubtful.leave_turn("relay", DOUBT_MAX));
     }
 }
