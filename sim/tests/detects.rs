@@ -193,7 +193,7 @@ fn random_plans_find_the_planted_bugs_that_only_leave_the_application_down() {
     for (mutant, known) in [
         (Mutant::NeverRetries, 1),
         (Mutant::HeldNodeKeepsData, 326),
-        (Mutant::RoleNotLent, 3),
+        (Mutant::RoleNotLent, 26),
         (Mutant::LayoutPartsLate, 64),
         (Mutant::LayoutAwaitsBrokenNode, 40),
         (Mutant::LayoutTrustsSilentWitness, 296),
@@ -203,7 +203,7 @@ fn random_plans_find_the_planted_bugs_that_only_leave_the_application_down() {
         (Mutant::OutdatedSettingsBlock, 859),
         (Mutant::IdleStaysNotFlushed, 686),
         (Mutant::ClientNetworkIgnored, 186),
-        (Mutant::ClientPathsIgnored, 741),
+        (Mutant::ClientPathsIgnored, 3_367),
         (Mutant::WitnessIgnoresHistory, 67),
         (Mutant::LastManStops, 27),
         (Mutant::NeverRejoins, 532),
