@@ -273,6 +273,8 @@ mutants! {
     LayoutPartsLate,
     /// A stopped node leaves it to the next witness to know that its copy is outdated.
     LayoutTrustsOldRecord,
+    /// A move waits for an old secondary that has died.
+    LayoutAwaitsOldSecondary,
     /// The files of a pre-copy pass for those of a first start.
     LayoutTrustsPrecopy,
     /// A node is told of its new address only at the old one.

@@ -1,6 +1,8 @@
 //! Takes one node from its layout to a newer committed layout, without stopping an application that
 //! runs on it.
 
+use std::collections::BTreeSet;
+
 use super::{
     AwaitedResult, LayoutRecord, NodeSurvey, Reconfiguration, ReconfigurationAction, SurveyedModule,
 };
@@ -243,7 +245,8 @@ impl Reconfiguration {
         // The peer may be dead. Unless forced, it can only rival a primary that replicates nothing.
         affected.retain(|it| !is_urgent || it.is_primary() && !it.is_replicated());
         let peers = affected.iter().filter_map(AffectedModule::peer);
-        let peers: Vec<NodeId> = peers.filter(|it| self.reachable(&newest).contains(it)).collect();
+        let needed = self.needed_members(&affected);
+        let peers: Vec<NodeId> = peers.filter(|it| needed.contains(it)).collect();
         self.stopped.extend(stopped);
         let was_restrained =
             std::mem::replace(&mut self.restraint.parted, parted) == self.restraint.parted;
@@ -308,6 +311,33 @@ impl Reconfiguration {
         self.reach(now, LayoutStage::Applied, out);
     }
 
+    /// Returns the other members whose progress this node waits for. A mere move needs neither a
+    /// bystander nor a silent old secondary: they can fetch the layout later, and the witness has
+    /// that secondary on record as outdated once the primary has parted.
+    fn needed_members(&self, affected: &[AffectedModule<'_>]) -> Vec<NodeId> {
+        let mut members = self.reachable(self.record.newest());
+        let is_led_here = |it: &AffectedModule<'_>| {
+            it.gets_new_peer
+                && it.is_primary()
+                && it.module.before.config.quorum == QuorumPolicy::Lease
+        };
+        let takes_part = |it: &AffectedModule<'_>, node: &NodeId| {
+            it.module.after.config.members.contains(node)
+                || it.module.status.peers.iter().any(|peer| peer.node == *node && peer.alive)
+        };
+        if self.is_mere_move() && !affected.is_empty() && affected.iter().all(is_led_here) {
+            members.retain(|node| {
+                *node == NodeId::WITNESS || affected.iter().any(|it| takes_part(it, node))
+            });
+        }
+        members
+    }
+
+    fn is_mere_move(&self) -> bool {
+        self.record.newest().0.keeps_members_of(&self.running.0)
+            && !mutant::active(Mutant::LayoutAwaitsOldSecondary)
+    }
+
     /// Returns why the mirrors of this node must not part yet.
     fn blocker(
         &self,
@@ -318,15 +348,16 @@ impl Reconfiguration {
         // It also would not reject a replaced machine.
         let uses_witness =
             affected.iter().any(|it| it.module.before.config.quorum == QuorumPolicy::Lease);
-        let mut members = self.reachable(self.record.newest());
+        let mut members = self.needed_members(affected);
         // A node needs the witness's new address most if another node has died.
         let needs_nodes = !self.record.newest().0.readdresses_witness_of(&self.running.0);
         members.retain(|it| if *it == NodeId::WITNESS { uses_witness } else { needs_nodes });
         let behind = self.behind(&members, LayoutStage::Stored);
-        // A peer that has parted has seen that every member has the layout.
+        // A peer that has parted has seen that every needed member has the layout.
         let mut peers = affected.iter().filter_map(AffectedModule::peer);
         let is_seen = peers.any(|peer| self.stage_of(peer) >= LayoutStage::Parted)
-            || affected.iter().any(AffectedModule::has_retired_witness);
+            || affected.iter().any(AffectedModule::has_retired_witness)
+            || affected.is_empty() && self.is_mere_move() && self.has_other_node_parted();
         if behind.is_some() && !is_seen && !self.record.has_parted {
             return behind;
         }
@@ -342,6 +373,12 @@ impl Reconfiguration {
         Some(format!("{} must first run on the node that keeps it", status.name))
     }
 
+    fn has_other_node_parted(&self) -> bool {
+        self.others
+            .iter()
+            .any(|(it, stage)| *it != NodeId::WITNESS && *stage >= LayoutStage::Parted)
+    }
+
     /// Returns whether the newest layout takes an address away from `node`.
     fn moves(&self, node: NodeId) -> bool {
         let mut lans = self.running.0.lans.iter().zip(&self.record.newest().0.lans);
@@ -351,7 +388,8 @@ impl Reconfiguration {
     /// Names those of `members` that have not reached `stage`, if there are any.
     fn behind(&self, members: &[NodeId], stage: LayoutStage) -> Option<String> {
         let behind = members.iter().filter(|member| self.stage_of(**member) < stage);
-        let names: Vec<&str> = behind.map(|member| self.running.0.name_of(*member)).collect();
+        let behind: BTreeSet<NodeId> = behind.copied().collect();
+        let names: Vec<&str> = behind.iter().map(|it| self.running.0.name_of(*it)).collect();
         (!names.is_empty()).then(|| {
             format!(
                 "waiting for {}. A member that is running shows its own reason for waiting. \
