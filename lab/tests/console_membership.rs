@@ -9,7 +9,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use havre_core::status::{Phase, State};
+use havre_core::{
+    effect::ModuleCommand,
+    status::{Phase, State},
+};
 use havre_lab::{
     demo::{self, application::Application, workload::Workload},
     machines::pair::{MODULE, WITNESS},
@@ -318,7 +321,7 @@ fn a_mirror_moves_together_with_the_mirror_that_depends_on_it() {
     let (package, disk) = (site.path("front"), site.path("disk").display().to_string());
     let userconfig = format!(
         r#"<safe><service mode="mirror" boot="auto" maxloop_retry="5s"><heart pulse="100ms"
-        timeout="3s"><heartbeat name="net0"/></heart><rfs async="none">
+        timeout="3s"><heartbeat name="net0"/></heart><rfs async="none" reiallowedbw="250">
         <replicated dir="{disk}/files"/></rfs>
         <check><module name="demo"/></check></service></safe>"#
     );
@@ -332,7 +335,6 @@ fn a_mirror_moves_together_with_the_mirror_that_depends_on_it() {
         let mount = format!("mkdir -p {disk}; mount -t tmpfs tmpfs {disk}; mkdir {disk}/files");
         shell(&site, node, &mount);
     }
-    shell(&site, 0, &format!("head -c 2M /dev/urandom >{disk}/files/large"));
     let install = format!("module install {}", package.display());
     for (node, words) in [(0, &*install), (0, "module config"), (0, "prim"), (1, "start")] {
         let words = Vec::from_iter(words.split(' ').chain(["-m", "front"]));
@@ -342,15 +344,19 @@ fn a_mirror_moves_together_with_the_mirror_that_depends_on_it() {
     site.cluster(0, &format!("add-node node3 {}", third.address), &third.code).expect("added");
     site.protects_on(0, 1);
 
-    let said = site.cluster(1, "place demo node1 node3", "").expect("moved");
-    assert!(said.contains("front moves too"), "{said}");
-    site.protects_on(0, third.number);
+    // The copy of this file lasts long enough to be shown. It must not be skipped although the
+    // switchover has not ended.
+    shell(&site, 0, &format!("dd if=/dev/urandom of={disk}/files/large bs=1M count=2 conv=fsync"));
+    site.pair.command(0, ModuleCommand::Swap).expect("swaps");
+    let said = site.cluster(1, "place demo node2 node3", "").expect("moved");
+    assert!(said.contains("front moves too") && said.contains("stays in sync"), "{said}");
+    site.protects_on(1, third.number);
     let shows = |site: &ConsoleSite, state| {
         let status = site.pair.cluster.status(third.number, "front");
         status.is_some_and(|it| (it.state, it.phase) == (state, Phase::Ready))
     };
     assert!(comes_true(|| shows(&site, State::Second)));
-    site.pair.cluster.power_off(0).expect("off");
+    site.pair.cluster.power_off(1).expect("off");
     assert!(comes_true(|| shows(&site, State::Alone)));
     shell(&site, third.number, &format!("[ $(wc -c <{disk}/files/large) = 2097152 ]"));
 }

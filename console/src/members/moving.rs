@@ -11,8 +11,7 @@ use havre_core::{
     effect::PrecopyProgress,
     generation::Generation,
     ids::ModuleId,
-    replication::joint_copy::{CopyTurn, JointCopy},
-    status::{ModuleStatus, State as ModuleState},
+    replication::joint_copy::{CopyStart, CopyTurn, JointCopy, LeavingPeer},
     time::Instant,
 };
 use havre_runtime::{
@@ -37,6 +36,7 @@ use crate::{
 
 const PATH: &str = "/api/v1/members/precopy";
 const CANCEL: &str = "/api/v1/members/precopy/cancel";
+const CANCELLED: &str = "the move was cancelled";
 const POLL_PERIOD: Duration = Duration::from_millis(250);
 /// The copy is given up after this many failures. Each is followed by a pause.
 const FAILURES_MAX: u32 = 3;
@@ -53,6 +53,7 @@ pub struct PendingMove {
     /// The next secondary.
     pub node: String,
     /// The first pass copies everything, and each further pass copies what has changed meanwhile.
+    /// It is 0 while the move waits for the present secondary to be in sync.
     pub pass: u32,
     /// The bytes that this pass has compared or copied.
     pub bytes: u64,
@@ -69,6 +70,9 @@ impl std::fmt::Display for PendingMove {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let (Self { node, pass, .. }, bytes) = (self, terminal::bytes(self.bytes));
         let modules = Vec::from_iter(self.modules()).join(", ");
+        if *pass == 0 {
+            return write!(f, "waiting for the present nodes of {modules} to be in sync");
+        }
         write!(f, "copying {modules} to {node} before the move: pass {pass}, {bytes} done")
     }
 }
@@ -200,19 +204,33 @@ pub(super) async fn precopy<'a>(
     nodes: &[String],
     shown: &mut Option<ShownMove<'a>>,
 ) -> Result<()> {
-    let mut mirrors = Vec::new();
-    for module in modules {
-        mirrors.extend(MirrorMove::find(console, module, nodes).await?);
-    }
-    let (Some(first), [module, companions @ ..]) = (mirrors.first(), modules) else {
-        return Ok(());
+    let (pending, begun) =
+        (&console.state::<MembersState>().pending_move, std::time::Instant::now());
+    let mirrors = loop {
+        let mut found = Vec::new();
+        for module in modules {
+            found.extend(MirrorMove::find(console, module, nodes, begun.elapsed()).await?);
+        }
+        let (Some((first, _)), [module, companions @ ..]) = (found.first(), modules) else {
+            return Ok(());
+        };
+        if shown.is_none() {
+            let (module, companions) = (module.clone(), companions.to_vec());
+            let node = first.newcomer.clone();
+            let new =
+                PendingMove { module, companions, node, pass: 0, bytes: 0, is_cancelled: false };
+            let is_first = pending.send_if_modified(|it| it.is_none() && it.replace(new).is_none());
+            ensure!(is_first, "another move has just begun");
+            *shown = Some(ShownMove(pending, Vec::new()));
+        }
+        if found.iter().all(|(_, start)| *start == CopyStart::Now) {
+            break Vec::from_iter(found.into_iter().map(|(mirror, _)| mirror));
+        }
+        ensure!(pending.borrow().as_ref().is_some_and(|it| !it.is_cancelled), CANCELLED);
+        tokio::time::sleep(POLL_PERIOD).await;
     };
-    let pending = &console.state::<MembersState>().pending_move;
-    let (module, companions, node) = (module.clone(), companions.to_vec(), first.newcomer.clone());
-    let new = PendingMove { module, companions, node, pass: 1, bytes: 0, is_cancelled: false };
-    let is_first = pending.send_if_modified(|it| it.is_none() && it.replace(new).is_none());
-    ensure!(is_first, "another move has just begun");
-    *shown = Some(ShownMove(pending, mirrors.clone()));
+    shown.iter_mut().for_each(|it| it.1.clone_from(&mirrors));
+    pending.send_modify(|it| it.iter_mut().for_each(|it| it.pass = 1));
     for mirror in &mirrors {
         match mirror.cancel(console).await {
             Err(error) if matches!(error.downcast_ref(), Some(ClientError::UnknownRoute)) => {
@@ -222,7 +240,9 @@ pub(super) async fn precopy<'a>(
         }
     }
     let copied = copy(console, &mirrors).await;
-    copied.with_context(|| format!("{} was not copied to {}", modules.join(", "), first.newcomer))
+    copied.with_context(|| {
+        format!("the copy of {} to {} has ended", modules.join(", "), mirrors[0].newcomer)
+    })
 }
 
 async fn copy(console: &Console, mirrors: &[MirrorMove]) -> Result<()> {
@@ -250,7 +270,7 @@ async fn copy(console: &Console, mirrors: &[MirrorMove]) -> Result<()> {
             }
         }
     }
-    bail!("the move was cancelled")
+    bail!(CANCELLED)
 }
 
 /// Runs one round of the copies, and finishes them when all are ready. Returns their progress, or
@@ -281,24 +301,35 @@ async fn poll(
 }
 
 impl MirrorMove {
-    async fn find(console: &Console, module: &str, nodes: &[String]) -> Result<Option<Self>> {
+    /// Returns the move of a mirror that needs a pre-copy, and when that may begin.
+    async fn find(
+        console: &Console,
+        module: &str,
+        nodes: &[String],
+        waited: Duration,
+    ) -> Result<Option<(Self, CopyStart)>> {
         let [one, other] = nodes else { return Ok(None) };
         for (primary, newcomer) in [(one, other), (other, one)] {
             let modules = console.client(primary).status().await?.node.modules;
-            let is_kept = |it: &&ModuleStatus| {
-                (&*it.name, it.state) == (module, ModuleState::Prim)
-                    && it.peers.iter().all(|peer| peer.name != *newcomer)
+            let Some(status) = modules.iter().find(|it| it.name == module) else { continue };
+            let ([peer], Some(generation)) = (&status.peers[..], status.lineage.current) else {
+                continue;
             };
-            if let Some(status) = modules.iter().find(is_kept) {
+            if peer.name == *newcomer {
+                continue;
+            }
+            // The heartbeats of a node that has just received the module may not have arrived yet.
+            let is_alive = peer.alive
+                || matches!(
+                    timeout(ALIVE_WITHIN, console.client(&peer.name).status()).await,
+                    Ok(Ok(_))
+                );
+            let leaver = if is_alive { LeavingPeer::Alive(peer.state) } else { LeavingPeer::Dead };
+            let start = CopyStart::of((status.state, status.phase), leaver, waited);
+            if start != CopyStart::Never {
                 let [module, primary, newcomer] = [module, primary, newcomer].map(str::to_owned);
-                let (id, generation) = (status.module, status.lineage.current);
-                return Ok(generation.map(|generation| Self {
-                    module,
-                    id,
-                    primary,
-                    newcomer,
-                    generation,
-                }));
+                let id = status.module;
+                return Ok(Some((Self { module, id, primary, newcomer, generation }, start)));
             }
         }
         Ok(None)

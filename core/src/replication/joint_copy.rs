@@ -1,5 +1,5 @@
-//! Decides when the pre-copies of a move end. Mirrors that depend on each other move in one change,
-//! so all their copies must be close to their sources at the same time.
+//! Decides when the pre-copies of a move begin and end. Mirrors that depend on each other move in
+//! one change, so all their copies must be close to their sources at the same time.
 //!
 //! The driver works in rounds. It calls [`JointCopy::begin_round`], continues each copy that does
 //! not rest, notes the replies, and proposes the move when [`JointCopy::progress`] is `Ready`.
@@ -11,11 +11,50 @@ use std::time::Duration;
 use crate::{
     effect::PrecopyProgress,
     mutant::{Mutant, active},
+    status::{Phase, State},
     time::Instant,
 };
 
 /// A ready copy is continued after this time, well before its source would forget it.
 const REST_MAX: Duration = Duration::from_mins(3);
+/// A move waits so long for a resync of the present secondary, and then copies beside it.
+const REJOINING_MAX: Duration = Duration::from_secs(20);
+/// A move waits so long for the end of a switchover or a start.
+const SETTLING_MAX: Duration = Duration::from_mins(2);
+
+/// When the pre-copy of one mirror begins. A move without it would give up a secondary that is
+/// about to be in sync, and leave the mirror unprotected for a whole initial sync.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CopyStart {
+    Now,
+    Later,
+    /// There is no protection to keep, or the members will refuse the move.
+    Never,
+}
+
+/// The node that a move would take out of a mirror.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LeavingPeer {
+    Dead,
+    /// It has no state while it installs the module.
+    Alive(Option<(State, Phase)>),
+}
+
+impl CopyStart {
+    /// `keeper` is the state of the node that keeps the mirror.
+    pub fn of(keeper: (State, Phase), peer: LeavingPeer, waited: Duration) -> Self {
+        use LeavingPeer::{Alive, Dead};
+        match (keeper, peer) {
+            ((State::Prim, _), _) => Self::Now,
+            ((State::Stop, _), _) | (_, Dead) => Self::Never,
+            ((State::Alone, Phase::Ready), _) if waited >= REJOINING_MAX => Self::Now,
+            ((State::Alone, Phase::Ready), _) => Self::Later,
+            (_, Alive(Some((State::Prim | State::Alone, Phase::Ready)))) => Self::Never,
+            _ if waited < SETTLING_MAX => Self::Later,
+            _ => Self::Never,
+        }
+    }
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum CopyReadiness {
@@ -106,6 +145,24 @@ mod tests {
 
     const fn pass(pass: u32) -> PrecopyProgress {
         PrecopyProgress::Copying { pass, bytes: 7 }
+    }
+
+    #[test]
+    fn a_move_waits_for_a_mirror_that_is_about_to_be_in_sync_but_not_for_ever() {
+        use CopyStart::{Later, Never, Now};
+        let alive = |state, phase| LeavingPeer::Alive(Some((state, phase)));
+        let [alone, second] = [State::Alone, State::Second].map(|it| (it, Phase::Ready));
+        for (keeper, peer, expected) in [
+            ((State::Prim, Phase::Ready), alive(State::Second, Phase::Ready), [Now, Now]),
+            (alone, alive(State::Second, Phase::Transient), [Later, Now]),
+            (alone, LeavingPeer::Alive(None), [Later, Now]),
+            (alone, LeavingPeer::Dead, [Never, Never]),
+            (second, alive(State::Prim, Phase::Transient), [Later, Never]),
+            (second, alive(State::Prim, Phase::Ready), [Never, Never]),
+        ] {
+            let starts = [Duration::ZERO, SETTLING_MAX].map(|it| CopyStart::of(keeper, peer, it));
+            assert_eq!(starts, expected, "{keeper:?} beside {peer:?}");
+        }
     }
 
     #[test]
