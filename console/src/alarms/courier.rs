@@ -2,8 +2,8 @@
 //!
 //! To avoid duplicates, a node first marks its delivery as being sent, and then fetches the
 //! deliveries of the other nodes. If two nodes try at the same time, at least one of them sees the
-//! other and backs off. If a node fails to send, another node can try. A node whose heartbeats arrive
-//! may be sending although it does not reply, so the others wait a little for it.
+//! other and backs off. If a node fails to send, another node can try. A node whose heartbeats
+//! arrive may be sending although it does not reply, so the others wait a little for it.
 
 use std::{sync::Arc, time::Duration};
 
