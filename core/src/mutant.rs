@@ -273,8 +273,8 @@ mutants! {
     LayoutPartsLate,
     /// A stopped node leaves it to the next witness to know that its copy is outdated.
     LayoutTrustsOldRecord,
-    /// A move waits for an old secondary that has died.
-    LayoutAwaitsOldSecondary,
+    /// A primary joins its new secondary while the old one still has the mirror.
+    LayoutOvertakesLeaver,
     /// The files of a pre-copy pass for those of a first start.
     LayoutTrustsPrecopy,
     /// A node is told of its new address only at the old one.

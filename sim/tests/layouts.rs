@@ -64,7 +64,7 @@ fn scenarios_expose_the_other_planted_bugs_in_membership_changes() {
     let files = [
         (Mutant::LayoutHoldsNothing, "partition-between-two-witnesses"),
         (Mutant::LayoutAwaitsBrokenNode, "state-disk-fails-during-a-change"),
-        (Mutant::LayoutAwaitsOldSecondary, "old-secondary-dies-at-the-end-of-a-move"),
+        (Mutant::LayoutOvertakesLeaver, "old-secondary-misses-the-end-of-a-move"),
         (Mutant::LayoutKeepsOldData, "failover-after-the-vote"),
         (Mutant::LayoutTrustsSilentWitness, "new-witness-is-unreachable"),
         (Mutant::LayoutTrustsCopiedWitness, "original-of-a-copied-witness-returns"),
@@ -125,30 +125,6 @@ fn a_change_of_witness_or_address_survives_the_death_of_either_node_at_any_momen
     let is_unnoticed = (0..600).step_by(45).all(|ms| survives("set-witness", "", "a", ms));
     mutant::select(None);
     assert!(!is_unnoticed);
-}
-
-#[test]
-fn a_move_ends_in_a_protected_mirror_whenever_the_old_secondary_or_a_bystander_dies() {
-    for (victim, ms) in (0..600).step_by(45).flat_map(|ms| [("b", ms), ("n4", ms)]) {
-        let text = format!(
-            r#"format = 1
-            name = "a node dies during a move"
-            timeline = [
-              {{ at = "5s", members = "a", do = "add-node" }},
-              {{ after = "5s", members = "a", do = "add-node" }},
-              {{ after = "5s", members = "a", do = "place a n3" }},
-              {{ when = "layout", delay = "{ms}ms", power_cut = "{victim}" }},
-              {{ expect = "a PRIM Ready, n3 SECOND Ready", within = "20s" }},
-              {{ after = "3s", power_cut = "a" }},
-              {{ after = "1s", power_on = "{victim}" }},
-              {{ expect = "n3 runs, b idle, primary serves", within = "20s" }},
-            ]
-            nodes = {{ new_machines = 2 }}"#
-        );
-        let plan = Scenario::parse("move.toml", &text).expect("it is valid").plan;
-        let report = fuzz::perform(Engine::Direct, &plan, ms, OPTIONS);
-        assert_eq!(report.violations, [], "{victim} at {ms} ms");
-    }
 }
 
 #[test]

@@ -245,8 +245,8 @@ impl Reconfiguration {
         // The peer may be dead. Unless forced, it can only rival a primary that replicates nothing.
         affected.retain(|it| !is_urgent || it.is_primary() && !it.is_replicated());
         let peers = affected.iter().filter_map(AffectedModule::peer);
-        let needed = self.needed_members(&affected);
-        let peers: Vec<NodeId> = peers.filter(|it| needed.contains(it)).collect();
+        let peers: Vec<NodeId> = peers.filter(|it| self.reachable(&newest).contains(it)).collect();
+        let leavers = self.leavers(&affected);
         self.stopped.extend(stopped);
         let was_restrained =
             std::mem::replace(&mut self.restraint.parted, parted) == self.restraint.parted;
@@ -267,6 +267,7 @@ impl Reconfiguration {
         // that node does not listen yet.
         let mut movers = self.reachable(&newest);
         movers.retain(|node| self.moves(*node) && (*node < self.node || !self.moves(self.node)));
+        movers.extend(leavers);
         self.waiting_for = (self.behind(&peers, LayoutStage::Parted))
             .or_else(|| self.behind(&movers, LayoutStage::Applied));
         if self.waiting_for.is_none() {
@@ -311,31 +312,15 @@ impl Reconfiguration {
         self.reach(now, LayoutStage::Applied, out);
     }
 
-    /// Returns the other members whose progress this node waits for. A mere move needs neither a
-    /// bystander nor a silent old secondary: they can fetch the layout later, and the witness has
-    /// that secondary on record as outdated once the primary has parted.
-    fn needed_members(&self, affected: &[AffectedModule<'_>]) -> Vec<NodeId> {
-        let mut members = self.reachable(self.record.newest());
-        let is_led_here = |it: &AffectedModule<'_>| {
-            it.gets_new_peer
-                && it.is_primary()
-                && it.module.before.config.quorum == QuorumPolicy::Lease
-        };
-        let takes_part = |it: &AffectedModule<'_>, node: &NodeId| {
-            it.module.after.config.members.contains(node)
-                || it.module.status.peers.iter().any(|peer| peer.node == *node && peer.alive)
-        };
-        if self.is_mere_move() && !affected.is_empty() && affected.iter().all(is_led_here) {
-            members.retain(|node| {
-                *node == NodeId::WITNESS || affected.iter().any(|it| takes_part(it, node))
-            });
-        }
-        members
-    }
-
-    fn is_mere_move(&self) -> bool {
-        self.record.newest().0.keeps_members_of(&self.running.0)
-            && !mutant::active(Mutant::LayoutAwaitsOldSecondary)
+    /// Returns the members that must give a mirror up before this node joins its new peer. After a
+    /// `prim`, such a member and the witness would be one majority, and the new pair another.
+    fn leavers(&self, affected: &[AffectedModule<'_>]) -> Vec<NodeId> {
+        // In any other change, the leaver might wait for this node.
+        let is_mere_move = self.record.newest().0.keeps_members_of(&self.running.0)
+            && !affected.iter().any(|it| it.leaves)
+            && !mutant::active(Mutant::LayoutOvertakesLeaver);
+        let kept = affected.iter().filter(|it| is_mere_move && it.gets_new_peer);
+        kept.filter_map(AffectedModule::peer).collect()
     }
 
     /// Returns why the mirrors of this node must not part yet.
@@ -348,16 +333,15 @@ impl Reconfiguration {
         // It also would not reject a replaced machine.
         let uses_witness =
             affected.iter().any(|it| it.module.before.config.quorum == QuorumPolicy::Lease);
-        let mut members = self.needed_members(affected);
+        let mut members = self.reachable(self.record.newest());
         // A node needs the witness's new address most if another node has died.
         let needs_nodes = !self.record.newest().0.readdresses_witness_of(&self.running.0);
         members.retain(|it| if *it == NodeId::WITNESS { uses_witness } else { needs_nodes });
         let behind = self.behind(&members, LayoutStage::Stored);
-        // A peer that has parted has seen that every needed member has the layout.
+        // A peer that has parted has seen that every member has the layout.
         let mut peers = affected.iter().filter_map(AffectedModule::peer);
         let is_seen = peers.any(|peer| self.stage_of(peer) >= LayoutStage::Parted)
-            || affected.iter().any(AffectedModule::has_retired_witness)
-            || affected.is_empty() && self.is_mere_move() && self.has_other_node_parted();
+            || affected.iter().any(AffectedModule::has_retired_witness);
         if behind.is_some() && !is_seen && !self.record.has_parted {
             return behind;
         }
@@ -371,12 +355,6 @@ impl Reconfiguration {
             out.push(ReconfigurationAction::Command(status.module, ModuleCommand::Start));
         }
         Some(format!("{} must first run on the node that keeps it", status.name))
-    }
-
-    fn has_other_node_parted(&self) -> bool {
-        self.others
-            .iter()
-            .any(|(it, stage)| *it != NodeId::WITNESS && *stage >= LayoutStage::Parted)
     }
 
     /// Returns whether the newest layout takes an address away from `node`.
