@@ -50,8 +50,14 @@ impl AffectedModule<'_> {
     /// never had a whole copy may give up a removed peer, so that a move can be undone.
     pub(super) fn needs_old_peer(&self) -> bool {
         let has_nothing = self.module.status.lineage.current.is_none();
+        // After a `prim` on the peer, this node's record is wrong until it has followed that peer.
+        let is_overruled =
+            self.module.status.peers.iter().any(|peer| {
+                peer.alive && matches!(peer.state, Some((State::Prim | State::Alone, _)))
+            });
+        let is_ahead = self.has_only_copy() && !is_overruled;
         self.gets_new_peer
-            && !(self.is_primary() || self.has_only_copy() || self.is_peer_removed && has_nothing)
+            && !(self.is_primary() || is_ahead || self.is_peer_removed && has_nothing)
     }
 
     pub(super) fn is_mirror(&self) -> bool {
@@ -224,7 +230,7 @@ impl Reconfiguration {
         let is_applied = self.must_switch();
         let obstacle = self.obstacle(survey).or_else(|| self.blocker(&affected, out));
         if let Some(reason) = obstacle.filter(|_| !is_applied) {
-            if !self.record.has_parted {
+            if !self.record.has_parted || self.must_rejoin(&affected) {
                 self.restraint.parted.clear();
             }
             self.waiting_for = Some(reason);
@@ -316,11 +322,21 @@ impl Reconfiguration {
     /// `prim`, such a member and the witness would be one majority, and the new pair another.
     fn leavers(&self, affected: &[AffectedModule<'_>]) -> Vec<NodeId> {
         // In any other change, the leaver might wait for this node.
-        let is_mere_move = self.record.newest().0.keeps_members_of(&self.running.0)
+        let is_mere_move = self.is_mere_move()
             && !affected.iter().any(|it| it.leaves)
             && !mutant::active(Mutant::LayoutOvertakesLeaver);
         let kept = affected.iter().filter(|it| is_mere_move && it.gets_new_peer);
         kept.filter_map(AffectedModule::peer).collect()
+    }
+
+    fn is_mere_move(&self) -> bool {
+        self.record.newest().0.keeps_members_of(&self.running.0)
+    }
+
+    /// Returns whether the old pair must replicate again although it may have parted. That is safe
+    /// in a mere move, because the leaver has not applied the layout while it has the newest data.
+    fn must_rejoin(&self, affected: &[AffectedModule<'_>]) -> bool {
+        self.is_mere_move() && affected.iter().any(AffectedModule::has_data_on_wrong_node)
     }
 
     /// Returns why the mirrors of this node must not part yet.
@@ -351,8 +367,14 @@ impl Reconfiguration {
             out.push(ReconfigurationAction::Command(status.module, ModuleCommand::Swap));
         }
         // The change may have stopped the module just before the other node became primary.
-        if status.state == State::Stop && self.stopped.contains(&status.module) {
-            out.push(ReconfigurationAction::Command(status.module, ModuleCommand::Start));
+        // Mirrors that move together may need each other.
+        let is_needed = |it: &&AffectedModule<'_>| {
+            it.module.status.module == status.module || self.is_mere_move()
+        };
+        for other in affected.iter().filter(is_needed).map(|it| &it.module.status) {
+            if other.state == State::Stop && self.stopped.contains(&other.module) {
+                out.push(ReconfigurationAction::Command(other.module, ModuleCommand::Start));
+            }
         }
         Some(format!("{} must first run on the node that keeps it", status.name))
     }
