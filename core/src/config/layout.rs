@@ -121,13 +121,6 @@ impl ClusterConfig {
             && self.witness != older.witness
     }
 
-    /// Returns whether this layout has the same members at the same addresses as `older`, so that
-    /// it can differ only in which nodes run a module.
-    pub fn keeps_members_of(&self, older: &Self) -> bool {
-        (&self.nodes, &self.lans, &self.witness, &self.history.arrivals)
-            == (&older.nodes, &older.lans, &older.witness, &older.history.arrivals)
-    }
-
     /// Returns whether this layout explicitly places a module on a node where `older` does not.
     pub fn places_more_than(&self, older: &Self) -> bool {
         self.history.placements.iter().any(|(module, nodes)| {

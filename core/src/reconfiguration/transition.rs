@@ -13,7 +13,7 @@ use crate::{
     },
     effect::{ModuleCommand, WitnessChange},
     generation::CopyState,
-    ids::NodeId,
+    ids::{ModuleId, NodeId},
     machine::Out,
     mutant::{self, Mutant},
     status::{Phase, State},
@@ -74,6 +74,11 @@ impl AffectedModule<'_> {
 
     fn peer(&self) -> Option<NodeId> {
         self.module.status.peers.first().filter(|_| self.is_mirror()).map(|peer| peer.node)
+    }
+
+    /// Returns whether this is a replicated mirror that this node leaves, or keeps with a new peer.
+    fn is_moved(&self) -> bool {
+        self.gets_new_peer || self.leaves && self.is_replicated()
     }
 
     /// Returns whether the newest data may be on the node that leaves the mirror. That happens if a
@@ -230,9 +235,8 @@ impl Reconfiguration {
         let is_applied = self.must_switch();
         let obstacle = self.obstacle(survey).or_else(|| self.blocker(&affected, out));
         if let Some(reason) = obstacle.filter(|_| !is_applied) {
-            if !self.record.has_parted || self.must_rejoin(&affected) {
-                self.restraint.parted.clear();
-            }
+            let rejoining = self.rejoining(&affected);
+            self.restraint.parted.retain(|it| self.record.has_parted && !rejoining.contains(it));
             self.waiting_for = Some(reason);
             return;
         }
@@ -253,6 +257,7 @@ impl Reconfiguration {
         let peers = affected.iter().filter_map(AffectedModule::peer);
         let peers: Vec<NodeId> = peers.filter(|it| self.reachable(&newest).contains(it)).collect();
         let leavers = self.leavers(&affected);
+        let hides_parting = self.hides_parting(&affected);
         self.stopped.extend(stopped);
         let was_restrained =
             std::mem::replace(&mut self.restraint.parted, parted) == self.restraint.parted;
@@ -267,7 +272,9 @@ impl Reconfiguration {
         if !self.record.has_parted {
             return self.persist(LayoutRecord { has_parted: true, ..self.record.clone() }, out);
         }
-        self.reach(now, LayoutStage::Parted, out);
+        if !hides_parting {
+            self.reach(now, LayoutStage::Parted, out);
+        }
         // A node whose address changes switches first, because the other nodes accept both its
         // addresses meanwhile. If they switched first, they would send to the new address, where
         // that node does not listen yet.
@@ -291,6 +298,7 @@ impl Reconfiguration {
         survey: &NodeSurvey,
         out: &mut Out<ReconfigurationAction>,
     ) {
+        self.reach(now, LayoutStage::Parted, out);
         let history = &self.running.0.history;
         let may_be_new =
             |node: &NodeId| history.arrivals.contains_key(node) || !history.placements.is_empty();
@@ -318,25 +326,36 @@ impl Reconfiguration {
         self.reach(now, LayoutStage::Applied, out);
     }
 
+    /// Returns the old peer of a mirror that moves, unless the change shuts that peer out.
+    fn partner_in_move(&self, mirror: &AffectedModule<'_>) -> Option<NodeId> {
+        let stays = |node: &NodeId| self.record.newest().0.shares_member(&self.running.0, *node);
+        mirror.peer().filter(|peer| mirror.is_moved() && stays(peer))
+    }
+
     /// Returns the members that must give a mirror up before this node joins its new peer. After a
     /// `prim`, such a member and the witness would be one majority, and the new pair another.
     fn leavers(&self, affected: &[AffectedModule<'_>]) -> Vec<NodeId> {
-        // In any other change, the leaver might wait for this node.
-        let is_mere_move = self.is_mere_move()
-            && !affected.iter().any(|it| it.leaves)
-            && !mutant::active(Mutant::LayoutOvertakesLeaver);
-        let kept = affected.iter().filter(|it| is_mere_move && it.gets_new_peer);
-        kept.filter_map(AffectedModule::peer).collect()
+        let must_wait = !mutant::active(Mutant::LayoutOvertakesLeaver);
+        let kept = affected.iter().filter(|it| it.gets_new_peer && must_wait);
+        kept.filter_map(|it| self.partner_in_move(it)).collect()
     }
 
-    fn is_mere_move(&self) -> bool {
-        self.record.newest().0.keeps_members_of(&self.running.0)
+    /// Returns whether this node reports no progress until it has given its mirrors up. That makes
+    /// a primary of an older release wait too. Beside a change of witness, this node refuses `prim`
+    /// instead, and the peers of its other mirrors need the report.
+    fn hides_parting(&self, affected: &[AffectedModule<'_>]) -> bool {
+        affected.iter().any(|it| it.leaves && self.partner_in_move(it).is_some())
+            && self.record.witness_change() == WitnessChange::None
+            && !mutant::active(Mutant::LayoutOvertakesLeaver)
     }
 
-    /// Returns whether the old pair must replicate again although it may have parted. That is safe
-    /// in a mere move, because the leaver has not applied the layout while it has the newest data.
-    fn must_rejoin(&self, affected: &[AffectedModule<'_>]) -> bool {
-        self.is_mere_move() && affected.iter().any(AffectedModule::has_data_on_wrong_node)
+    /// Returns the mirrors whose old pair must replicate again although it may have parted. That is
+    /// safe, because neither node applies the layout while the leaver has the newest data. Mirrors
+    /// that move together may need each other.
+    fn rejoining(&self, affected: &[AffectedModule<'_>]) -> Vec<ModuleId> {
+        let moving = affected.iter().filter(|it| self.partner_in_move(it).is_some());
+        let is_needed = moving.clone().any(AffectedModule::has_data_on_wrong_node);
+        moving.filter(|_| is_needed).map(|it| it.module.status.module).collect()
     }
 
     /// Returns why the mirrors of this node must not part yet.
@@ -367,12 +386,10 @@ impl Reconfiguration {
             out.push(ReconfigurationAction::Command(status.module, ModuleCommand::Swap));
         }
         // The change may have stopped the module just before the other node became primary.
-        // Mirrors that move together may need each other.
-        let is_needed = |it: &&AffectedModule<'_>| {
-            it.module.status.module == status.module || self.is_mere_move()
-        };
-        for other in affected.iter().filter(is_needed).map(|it| &it.module.status) {
-            if other.state == State::Stop && self.stopped.contains(&other.module) {
+        let rejoining = self.rejoining(affected);
+        for other in affected.iter().map(|it| &it.module.status) {
+            let is_needed = other.module == status.module || rejoining.contains(&other.module);
+            if is_needed && other.state == State::Stop && self.stopped.contains(&other.module) {
                 out.push(ReconfigurationAction::Command(other.module, ModuleCommand::Start));
             }
         }

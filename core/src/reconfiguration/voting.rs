@@ -254,7 +254,10 @@ impl Reconfiguration {
         let mut members =
             newest.0.node_ids().chain(newest.0.witness.as_ref().map(|_| NodeId::WITNESS));
         let shuts_out = members.any(|member| !asked.layout.0.shares_member(&newest.0, member));
-        if self.stage < LayoutStage::Applied && !shuts_out || self.must_switch() {
+        // The primary of a move waits for the old secondary, which must not wait for it in turn.
+        let begins_move = (self.affected(survey, &asked.layout))
+            .any(|it| it.begins_move(&newest.0, &asked.layout.0));
+        if self.stage < LayoutStage::Applied && (!shuts_out || begins_move) || self.must_switch() {
             return Some("the previous change is not complete on this node yet".to_owned());
         }
         // A node without modules cannot tell which nodes run modules, so it might shut out both
@@ -308,6 +311,15 @@ impl Reconfiguration {
 }
 
 impl AffectedModule<'_> {
+    /// Returns whether `new` takes this mirror from a node, although both its nodes remain members.
+    fn begins_move(&self, old: &ClusterConfig, new: &ClusterConfig) -> bool {
+        let (before, after) = (&self.module.before, &self.module.after.config.members);
+        let (placed, nodes) = (old.seen_by(Some(&before.name)), &before.config.members);
+        self.is_mirror()
+            && nodes.iter().all(|it| new.shares_member(old, *it))
+            && nodes.iter().any(|it| placed.arrival_of(*it).is_some() && !after.contains(it))
+    }
+
     fn objection(&self, old: &ClusterConfig, new: &ClusterConfig) -> Option<String> {
         let (module, status) = (&self.module.before.name, &self.module.status);
         let members = &self.module.before.config.members;

@@ -7,6 +7,7 @@
 mod administrator;
 mod checks;
 mod driver;
+mod moving;
 
 use std::collections::BTreeMap;
 

@@ -50,7 +50,19 @@ pub(super) fn plan(seed: u64) -> RunPlan {
         kinds.extend(swarm_of(&KINDS, draw).into_iter().filter(|_| !is_impatient));
     }
     let mut at = FIRST_CHANGE_US;
-    for round in 0..draw.between(5, ROUNDS_MAX) {
+    if seed % 10 == 5 {
+        // Random steps seldom yield the two spares that a move with a removal needs.
+        let [new, removed] = [2, 3].map(|it| Selector::Host(HostId::node(it)));
+        for (step, also_removed) in [
+            (MembersStep::AddNode, None),
+            (MembersStep::AddNode, None),
+            (MembersStep::Place(Primary, new), Some(removed)),
+        ] {
+            steps.push(timed(at, PlanAction::Members { who: Primary, step, also_removed }));
+            at += 2_500_000;
+        }
+    }
+    for round in 0..draw.between(5, ROUNDS_MAX) - 2 * u64::from(at > FIRST_CHANGE_US) {
         let step = match draw.one_in(2) {
             true if is_impatient => MembersStep::SetWitness,
             true if round == 0 => MembersStep::AddNode,

@@ -13,10 +13,10 @@ use havre_core::{
     status::{State, WaitReason},
 };
 
-use super::{JoinedMachine, LayoutInput, MachineRoster, members_of};
+use super::{JoinedMachine, LayoutInput, MachineRoster, members_of, moving::AskedMove};
 use crate::{
     conditions::ScenarioMachines,
-    direct::{DirectEngine, MODULE, boot::MODULE_NAME, event::MachineInput, machine::Daemon},
+    direct::{DirectEngine, MODULE, event::MachineInput, machine::Daemon},
     expect::Condition,
     fact::Fact,
     net::HostId,
@@ -60,6 +60,7 @@ impl DirectEngine<'_> {
         let addresses = lans.map(|lan| (lan.name.clone(), self.roster.new_address())).collect();
         let id = |who| self.hosts(who, &[]).iter().find_map(|it| self.roster.id_of(*it));
         let name = |who| Some(cluster.nodes.get(usize::from(id(who)?.0))?.clone());
+        let also_removed = Vec::from_iter(also_removed.and_then(name));
         let edit = match step {
             MembersStep::Destroy => return self.may_lose_member().then(|| self.destroy(host)),
             MembersStep::Insist => return self.insist(host),
@@ -73,10 +74,10 @@ impl DirectEngine<'_> {
                 LayoutEdit::ReplaceNode { node: name(who)?, addresses }
             }
             MembersStep::RemoveNode(who) => LayoutEdit::RemoveNode { node: name(who)? },
-            MembersStep::Place(one, other) => LayoutEdit::Place {
-                module: MODULE_NAME.into(),
-                nodes: vec![name(one)?, name(other)?],
-            },
+            MembersStep::Place(one, other) => {
+                let nodes = [name(one)?, name(other)?];
+                return self.continue_move(host, AskedMove { nodes, also_removed, at: self.now });
+            }
             MembersStep::SetWitness => LayoutEdit::SetWitness { address },
             MembersStep::RemoveWitness => LayoutEdit::RemoveWitness,
             MembersStep::SetAddress(who) | MembersStep::MoveNode(who)
@@ -90,7 +91,6 @@ impl DirectEngine<'_> {
                 LayoutEdit::SetWitnessAddress { address }
             }
         };
-        let also_removed = Vec::from_iter(also_removed.and_then(name));
         if let LayoutEdit::SetWitnessAddress { address } = &edit {
             let witness = self.roster.host_in(&cluster, NodeId::WITNESS)?;
             let has_moved = step == MembersStep::MoveWitness;
@@ -133,16 +133,18 @@ impl DirectEngine<'_> {
         Some(())
     }
 
-    fn propose(&mut self, host: HostId, edit: &LayoutEdit, also_removed: &[String]) -> Option<()> {
+    pub(super) fn propose(
+        &mut self,
+        host: HostId,
+        edit: &LayoutEdit,
+        also_removed: &[String],
+    ) -> Option<()> {
         self.machines[host.index()].node()?;
         if edit.invites_a_machine() {
             self.unused_machine()?;
         }
         if matches!(edit, LayoutEdit::SetWitness { .. } | LayoutEdit::RemoveWitness) {
             self.roster.parts_early_until = self.now.plus_micros(EARLY_PARTING_US);
-        }
-        if let LayoutEdit::Place { nodes, .. } = edit {
-            self.keep_reserve(nodes);
         }
         let nonce = self.machines[host.index()].draw(0, u32::MAX.into());
         let record = &self.roster.at(host).record;
@@ -154,20 +156,6 @@ impl DirectEngine<'_> {
             (_, Err(error)) => self.change_refused(host, error.to_string()),
         }
         Some(())
-    }
-
-    /// Prepares the new node of a move. The pre-copy's data path is simulated in `volume`.
-    fn keep_reserve(&mut self, nodes: &[String]) {
-        let Some(primary) = self.primary().filter(|_| self.plan.setup.replicated) else { return };
-        let cluster = self.roster.at(primary).running.clone();
-        for node in nodes.iter().filter_map(|name| cluster.node_named(name)) {
-            if let Some(host) = self.roster.host_in(&cluster, node)
-                && self.daemon_runs(host)
-                && self.module(host).is_none()
-            {
-                self.roster.at(host).reserve = Some(cluster.history.id);
-            }
-        }
     }
 
     pub(super) fn change_refused(&mut self, host: HostId, why: String) {

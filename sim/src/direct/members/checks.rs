@@ -10,10 +10,10 @@ use havre_core::{
     verdict::{Protection, VerdictCause},
 };
 
-use super::{MachineRoster, members_of};
+use super::{JoinedMachine, MachineRoster, members_of};
 use crate::{
     conditions::ScenarioMachines,
-    direct::{DirectEngine, MODULE},
+    direct::{DirectEngine, MODULE, boot::MODULE_NAME},
     expect::Property,
     net::HostId,
     oracle::ObservedCluster,
@@ -72,6 +72,31 @@ impl DirectEngine<'_> {
             self.violated(Property::ChangesKept, text);
         }
         self.switch_off_rivals(&layout.0);
+    }
+
+    /// Checks that a host which has just recorded a new peer for its replicated mirror has not
+    /// overtaken the old one. After a `prim`, that node and the witness would be a second majority.
+    pub(super) fn check_majorities(&mut self, host: HostId) {
+        let it = &self.roster.machines[&host];
+        let has_mirror = |machine: &JoinedMachine| {
+            machine.record.applied.0.seen_by(Some(MODULE_NAME)).arrival_of(machine.id).is_some()
+        };
+        let next = &it.record.applied.0;
+        let is_left_behind = |old: &JoinedMachine| {
+            old.is_in(next)
+                && has_mirror(old)
+                && old.record.applied.id() < next.history.id
+                && next.seen_by(Some(MODULE_NAME)).arrival_of(old.id).is_none()
+        };
+        if let Some(old) = self.roster.peer_of(host)
+            && has_mirror(it)
+            && is_left_behind(&self.roster.machines[&old])
+            && self.plan.setup.replicated
+            && self.plan.expect.judged().contains(&Property::OnePrimary)
+        {
+            let text = format!("{host} gets a new peer, while {old} could still become primary");
+            self.violated(Property::OnePrimary, text);
+        }
     }
 
     pub(super) fn check_verdict_in_change(&mut self, host: HostId) {

@@ -22,6 +22,7 @@ use havre_core::{
     wire::{message::Message, reconfiguration::ReconfigurationMessage},
 };
 
+use super::moving::AskedMove;
 use crate::{
     direct::{DirectEngine, MODULE, boot, event::MachineInput, node, store::RecordQueue},
     disk::DiskTicket,
@@ -45,6 +46,8 @@ pub(in crate::direct) enum LayoutInput {
     /// An administrator proposes a layout, which was derived from the layout with this ID.
     Propose(LayoutId, Box<ClusterLayout>),
     Confirmed,
+    /// A move looks again whether its pre-copy may begin.
+    Move(Box<AskedMove>),
     /// The console looks for modules that were placed on its node.
     Fetch,
 }
@@ -143,6 +146,7 @@ impl DirectEngine<'_> {
                 let layout = it.record.newest().clone();
                 self.invite(&layout);
             }
+            LayoutInput::Move(asked) => _ = self.continue_move(host, *asked),
             LayoutInput::Fetch => self.fetch_modules(host),
         }
         self.drive_changes(host);
@@ -311,6 +315,7 @@ impl DirectEngine<'_> {
             it.record = record.clone();
             self.fact(Fact::LayoutRecorded(host, Box::new(record)));
             self.check_commit(host);
+            self.check_majorities(host);
         }
         let failure = result.err().map(|error| error.to_string());
         self.step_changes(host, Some(ReconfigurationInput::Persisted(failure)));
