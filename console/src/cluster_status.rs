@@ -87,6 +87,18 @@ impl ClusterStatus {
         self.nodes.iter().find(|node| node.name == name)
     }
 
+    /// Returns the name of the node with this ID. A removal leaves a gap among the IDs, so the
+    /// position in `nodes` says nothing.
+    pub(crate) fn name_of(&self, id: havre_core::ids::NodeId) -> Option<&str> {
+        let mut statuses =
+            self.nodes.iter().filter_map(|it| Some(&it.answer.as_ref()?.snapshot.node));
+        statuses.find_map(|status| {
+            let mut peers = status.modules.iter().flat_map(|it| &it.peers);
+            let peer = peers.find(|it| it.node == id).map(|it| it.name.as_str());
+            (status.node == id).then_some(status.name.as_str()).or(peer)
+        })
+    }
+
     pub(crate) fn module(&self, name: &str) -> Option<&ModuleOverview> {
         self.modules.iter().find(|module| module.name == name)
     }

@@ -12,6 +12,7 @@ use havre_core::{
     config::module::StartFailure,
     effect::{Command, RestartLimitCommand},
     status::{Impediment, NodeStatus, WaitReason},
+    time::Instant,
     verdict::{
         DataChoice, NodeStatement, Protection, STATEMENT_AGE_MAX, Verdict, VerdictAdvice,
         VerdictCause as Cause,
@@ -386,6 +387,51 @@ fn a_membership_change_does_not_hide_a_broken_disk() {
     let mut status = status_of(&pair, B);
     status.modules[0].safeguards.as_mut().expect("a mirror").awaits_members = true;
     assert_verdict!(judged(&[(status, 0, 0)]), Unknown, Cause::Impeded { .. });
+}
+
+/// Returns a cluster whose mirror has just begun to move from `b` to `n3`.
+fn moving_pair() -> TestCluster {
+    let mut pair =
+        TestCluster::pair(ClusterSetup { new_machines: Some(1), ..mirror(Policy::Lease) });
+    pair.play("members = 'a', do = 'add-node'\nafter = '5s', members = 'a', do = 'place a n3'");
+    pair
+}
+
+fn verdict_of_three(cluster: &TestCluster) -> Verdict {
+    let statuses = [A, B, HostId::node(2)].map(|host| cluster.node_status(host));
+    let statements = statuses.iter().flatten().map(|status| NodeStatement {
+        status,
+        at: status.modules.first().map_or(Instant::ZERO, |it| it.since),
+        age: Duration::ZERO,
+    });
+    Verdict::of(&cluster.status(A).name, &Vec::from_iter(statements))
+}
+
+#[test]
+fn an_undisturbed_move_blames_no_node() {
+    let mut pair = moving_pair();
+    for _ in 0..500 {
+        pair.run_ms(10);
+        assert_matches!(
+            verdict_of_three(&pair).cause,
+            Cause::PairReady { .. }
+                | Cause::Waits { reason: WaitReason::MembersChanging, .. }
+                | Cause::Changing { .. }
+                | Cause::Resynchronising { .. }
+                | Cause::WitnessBehind { .. }
+        );
+    }
+    assert!(pair.is("n3 SECOND Ready"));
+}
+
+#[test]
+fn a_node_that_dies_at_the_end_of_a_move_is_named() {
+    for (victim, nth) in [("b", 4), ("b", 6), ("n3", 6)] {
+        let mut pair = moving_pair();
+        pair.play(&format!("when = 'layout', nth = {nth}, power_cut = '{victim}'"));
+        pair.run_ms(20_000);
+        assert_eq!(verdict_of_three(&pair).cause, Cause::Silent { node: victim.to_owned() });
+    }
 }
 
 #[test]

@@ -153,6 +153,11 @@ fn refined_finding(
         VerdictCause::Trouble { problem, .. } if *problem == ClientSilence::Blocked.problem() => {
             remedy = cause_words::unblock(l);
         }
+        VerdictCause::Silent { node }
+            if verdict.serving.iter().filter_map(status).any(awaits_members) =>
+        {
+            remedy = format!("{remedy} {}", cause_words::change_waits(l, node));
+        }
         VerdictCause::StartFailed { node, .. } if verdict.serving.is_empty() => {
             remedy = status(node).and_then(|it| unattended_remedy(l, node, it)).unwrap_or(remedy);
         }
@@ -207,6 +212,10 @@ fn unattended_remedy(l: Language, node: &str, status: &ModuleStatus) -> Option<S
             (status.reason_code() == ReasonCode::Failback).then(|| cause_words::fix_cause(l, node))
         }
     }
+}
+
+fn awaits_members(status: &ModuleStatus) -> bool {
+    status.safeguards.as_ref().is_some_and(|it| it.awaits_members)
 }
 
 fn confcheck_problem(status: Option<&ModuleStatus>) -> Option<&String> {
@@ -277,8 +286,7 @@ pub(crate) fn wait(
         WaitReason::FailoverOff => (w::failover_off(l, node), w::start_or_allow(l, node)),
         WaitReason::NoQuorum => (w::no_quorum(l, node), w::repair_network(l, node)),
         WaitReason::LeaseHeld(id) => {
-            let holder = cluster_status.nodes.get(usize::from(id.0));
-            let holder = holder.map_or_else(|| id.to_string(), |holder| holder.name.clone());
+            let holder = cluster_status.name_of(*id).map_or_else(|| id.to_string(), str::to_owned);
             (w::lease_held(l, node, &holder), w::look_at_holder(l, &holder))
         }
         WaitReason::NotInSync => (w::not_in_sync(l, node), w::start_other(l)),

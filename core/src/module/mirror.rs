@@ -292,6 +292,8 @@ pub struct Mirror {
     restraint: MirrorRestraint,
     retirement: WitnessRetirement,
     relinking: Relinking,
+    /// A new peer has until then to install the module, and to become secondary.
+    new_peer_until: Option<Instant>,
     reach: NetworkReach,
     clients: ReachComparison,
     placement: placement::PlacementTimes,
@@ -372,6 +374,7 @@ impl Mirror {
             restraint: MirrorRestraint::default(),
             retirement: WitnessRetirement::None,
             relinking: Relinking::None,
+            new_peer_until: None,
             reach: NetworkReach { other_witness, ..NetworkReach::default() },
             clients: ReachComparison::default(),
             placement: placement::PlacementTimes::INITIAL,

@@ -117,6 +117,9 @@ pub struct MirrorSafeguards {
     /// Whether a membership change keeps this node from replicating or from taking over.
     #[serde(default)]
     pub awaits_members: bool,
+    /// Whether a membership change has just given the mirror a peer that has not started it yet.
+    #[serde(default)]
+    pub expects_new_peer: bool,
     /// Whether the mirror has retired its witness, and so applies a new layout without parting.
     #[serde(skip)]
     pub has_retired_witness: bool,

@@ -111,6 +111,10 @@ impl<'a> Member<'a> {
         self.name.to_owned()
     }
 
+    pub(super) const fn is_alive(&self) -> bool {
+        self.alive
+    }
+
     pub(super) fn status(&self) -> Option<&'a ModuleStatus> {
         self.report.map(|report| report.module)
     }

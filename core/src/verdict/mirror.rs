@@ -39,13 +39,19 @@ pub(super) fn judge(pair: [&Member<'_>; 2]) -> Verdict {
 }
 
 /// Two pairs that share a node are one mirror in the middle of a move. Returns whether `pair` says
-/// more about it than `other`, because only `pair` has the application, or else a whole copy.
+/// more about it than `other`, because only `pair` has the application, or else a whole copy. If
+/// both have that node, the pair that it names itself counts.
 pub(super) fn supersedes(pair: &[Member<'_>], other: &[Member<'_>]) -> bool {
     let weight = |members: &[Member<'_>]| {
         let has_history =
-            |it: &Member<'_>| it.status().is_some_and(|it| it.lineage.current.is_some());
+            |it: &&Member<'_>| it.status().is_some_and(|it| it.lineage.current.is_some());
+        let is_own_pair = |it: &Member<'_>| {
+            let names = members.iter().map(|member| member.name).collect();
+            it.report.is_some_and(|report| report.members() == names)
+        };
         let serves = members.iter().any(Member::serves);
-        (serves, serves || members.iter().any(has_history))
+        let mut holders = members.iter().filter(|it| it.serves() || !serves && has_history(it));
+        (serves, holders.clone().next().is_some(), holders.any(is_own_pair))
     };
     pair.iter().any(|it| other.iter().any(|peer| peer.name == it.name))
         && weight(pair) > weight(other)
@@ -184,6 +190,14 @@ fn weakness(primary: &Member<'_>, other: &Member<'_>) -> Option<VerdictCause> {
     match other.shown {
         Some(_) if is_changing => {
             return Some(VerdictCause::Waits { node, reason: WaitReason::MembersChanging });
+        }
+        // The old secondary has given the mirror up.
+        None if is_changing && other.is_alive() => {
+            let (node, reason) = (primary.name(), WaitReason::MembersChanging);
+            return Some(VerdictCause::Waits { node, reason });
+        }
+        _ if primary.safeguards().is_some_and(|own| own.expects_new_peer) => {
+            return Some(VerdictCause::Changing { node });
         }
         None | Some((State::Stop, _)) => return Some(other.obstacle()),
         _ if primary.misses(other) || other.misses(primary) => {

@@ -52,7 +52,8 @@ impl NodeSnapshot {
             let text = match module.wait.as_ref()? {
                 WaitReason::LeaseHeld(id) => {
                     let peer = module.peers.iter().find(|peer| peer.node == *id);
-                    let name = peer.map_or(&node.name, |peer| &peer.name);
+                    // The holder is no peer if this node has missed a move.
+                    let name = peer.map_or("another node", |peer| &peer.name);
                     format!(
                         "the witness reports that {name} may still be primary: check that node, \
                          or wait until its heartbeats resume"

@@ -180,6 +180,15 @@ words! {
          est démarré."
         "Prüfen Sie Stromversorgung und Netzwerk von {node} und ob dort der Dienst havre läuft."
         "Compruebe la alimentación y la red de {node}, y que el servicio havre esté en ejecución.";
+    change_waits(node)
+        "A change of the cluster is waiting for {node}. If it is dead, replace it, or end a move \
+         with “havre cluster remove-node {node}”."
+        "Une modification du cluster attend {node}. S’il est hors service, remplacez-le, ou \
+         terminez un déplacement avec « havre cluster remove-node {node} »."
+        "Eine Änderung des Clusters wartet auf {node}. Falls er defekt ist, ersetzen Sie ihn, oder \
+         beenden Sie einen Umzug mit „havre cluster remove-node {node}“."
+        "Un cambio del clúster está esperando a {node}. Si está averiado, sustitúyalo, o termine \
+         un traslado con «havre cluster remove-node {node}».";
     not_heard(node)
         "{node} is up, but heartbeats are not getting through between the servers."
         "{node} est allumé, mais les heartbeats ne passent pas entre les serveurs."

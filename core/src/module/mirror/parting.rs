@@ -13,7 +13,7 @@ use crate::{
     module::{decide::Decision, record::RecordChange, runner::ModuleKind},
     mutant::{self, Mutant},
     quorum::{QuorumInput, WitnessTenure, policy::PolicyKind},
-    status::{StateReason, WaitReason},
+    status::{State, StateReason, WaitReason},
     time::Instant,
 };
 
@@ -155,6 +155,7 @@ impl Mirror {
     /// Applies the settings of a new layout. If its voters change, the mirror must have parted.
     pub fn switch_layout(
         &mut self,
+        now: Instant,
         settings: MirrorSettings,
         is_new_peer: bool,
         out: &mut Out<MirrorAction>,
@@ -170,6 +171,7 @@ impl Mirror {
             self.relink(out);
         }
         if is_new_peer {
+            self.new_peer_until = Some(now + settings.timeout);
             (self.peer, self.edition) = (MirrorPeer::default(), EditionWatch::default());
             // The dirty regions say nothing about the copy of another machine.
             self.full_resync |= self.serving();
@@ -187,6 +189,9 @@ impl Mirror {
     /// Completes the switch once both nodes use the layout. Heartbeats cause regular calls.
     pub(super) fn relink_if_due(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
         let agrees = self.summary().is_some_and(|it| it.signature == self.settings.signature);
+        if self.summary().is_some_and(|it| it.state == State::Second) {
+            self.new_peer_until = None;
+        }
         match self.relinking {
             Relinking::AwaitsPeer if agrees => {
                 self.relinking = Relinking::Due(now + RELINK_DELAY);

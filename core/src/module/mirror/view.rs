@@ -243,6 +243,7 @@ impl Mirror {
             peer_is_full: self.summary().and_then(|it| it.fitness).is_some_and(|it| !it.has_room),
             peer_is_cut_off: self.clients.is_other_cut_off(now),
             awaits_members: self.awaits_members(),
+            expects_new_peer: self.new_peer_until.is_some_and(|until| now < until),
             has_retired_witness: self.switches_in_sync(),
         }
     }

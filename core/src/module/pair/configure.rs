@@ -52,7 +52,7 @@ impl MirrorModule {
         };
         let (mut of_quorum, mut of_mirror) = (Out::new(), Out::new());
         self.quorum.switch_layout(now, settings.policy, self.peer, witness, &mut of_quorum);
-        self.mirror.switch_layout(settings, is_new_peer, &mut of_mirror);
+        self.mirror.switch_layout(now, settings, is_new_peer, &mut of_mirror);
         let steps = of_mirror.drain().map(PartAction::Mirror);
         self.route(now, steps.chain(of_quorum.drain().map(PartAction::Quorum)).collect(), out);
         if is_new_peer {
