@@ -180,6 +180,9 @@ impl ClientBlame {
             }
             (shared.last, spell.were_others_bad) = (now, true);
         }
+        // Each node may have had a fault of its own, so this one must show a path too. Clients may
+        // answer no probe, and a lasting recovery of the others must then do.
+        let is_over = spell.has_path || self.shared.is_some_and(|it| now >= it.last + PAUSE_MAX);
         if spell.open_ports.replace(open_ports).is_some_and(|before| open_ports > before) {
             // A knock may get lost, and says little about the way beyond the gateway.
             match spell.lost_client {
@@ -187,8 +190,7 @@ impl ClientBlame {
                 None => self.spell = None,
             }
         } else if are_others_bad && spell.have_others_failed_anew
-            // Each node may have had a fault of its own, so this one must show a path too.
-            || !are_others_bad && spell.were_others_bad && spell.has_path
+            || !are_others_bad && spell.were_others_bad && is_over
         {
             self.pardon_after_pause(now);
         }
@@ -378,6 +380,19 @@ mod tests {
         for pause in [120, 158, 336, 600, 600] {
             assert!(node.run(20, losing(1, 1, false)) && node.run(pause - 2, idle(0)), "{pause}");
             assert!(!node.run(2, idle(0)), "{pause}");
+        }
+    }
+
+    #[test]
+    fn a_shared_loss_is_forgotten_ten_minutes_after_its_end_if_the_clients_answer_no_probe() {
+        for is_shared in [false, true] {
+            let mut node = BlamedNode { are_others_bad: is_shared, ..Default::default() };
+            assert!(node.run(20, losing(2, 2, false)));
+            node.are_others_bad = false;
+            node.run(598, idle(0));
+            assert!(node.blame.cause().is_some());
+            node.run(2, idle(0));
+            assert_eq!(node.blame.cause().is_none(), is_shared);
         }
     }
 
