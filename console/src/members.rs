@@ -39,7 +39,7 @@ use tokio::{sync::watch, time::timeout};
 
 pub(crate) use self::adoption::{adopt_modules, fetch_newer_settings};
 pub use self::moving::PendingMove;
-use self::moving::ShownMove;
+use self::moving::RunningMove;
 use crate::{
     context::{Console, ConsoleState},
     routes::{ApiOperation, RouteTable},
@@ -135,7 +135,7 @@ pub(crate) fn routes(table: &mut RouteTable) {
 
 fn members(console: &Console) -> ClusterMembers {
     let state = console.state::<MembersState>();
-    let pending_move = state.pending_move.borrow().clone();
+    let pending_move = state.pending_move.borrow().clone().filter(PendingMove::is_shown);
     let progress = state.layouts.progress();
     let cluster = &progress.record.newest().0;
     let listed = |member: NodeId, addresses| ListedMember {
@@ -223,10 +223,11 @@ async fn change(
     let task = tasks::spawn(async move {
         let mut what = format!("change members {}", serde_json::to_string(&request.edit)?);
         what.extend(request.also_remove.iter().map(|node| format!(", and remove {node:?}")));
-        let mut shown = None;
-        let outcome = commit(&console, l, request, &mut shown).await;
-        if let (Err(error), Some(shown)) = (&outcome, &shown) {
-            shown.give_up(&console).await;
+        let mut running = None;
+        let outcome = commit(&console, l, request, &mut running).await;
+        let is_shown = || members(&console).pending_move.is_some();
+        if let (Err(error), Some(running)) = (&outcome, running.as_ref().filter(|_| is_shown())) {
+            running.give_up(&console).await;
             console.state::<MembersState>().move_failure.send_replace(Some(error.to_string()));
         }
         let text =
@@ -235,7 +236,7 @@ async fn change(
         outcome
     });
     let is_copying = async {
-        drop(pending.wait_for(Option::is_some).await);
+        drop(pending.wait_for(|it| it.as_ref().is_some_and(PendingMove::is_shown)).await);
         tokio::time::sleep(COPY_WAIT).await;
     };
     tokio::select! {
@@ -249,7 +250,7 @@ async fn commit<'a>(
     console: &'a Console,
     l: Language,
     request: MembersChange,
-    shown: &mut Option<ShownMove<'a>>,
+    running: &mut Option<RunningMove<'a>>,
 ) -> anyhow::Result<()> {
     let unchanged = |why: &dyn std::fmt::Display| anyhow::Error::msg(words::unchanged(l, why));
     let layouts = &console.state::<MembersState>().layouts;
@@ -267,14 +268,18 @@ async fn commit<'a>(
         .map_err(|error| unchanged(&error))?;
     if let LayoutEdit::Place { module, nodes } = &request.edit {
         let prepared = async {
+            let running = running.insert(RunningMove::begin(console, module)?);
             // This also waits for the API of a node that has just applied another change.
             adoption::try_on_new_nodes(console, l, module, nodes).await?;
             let modules = moving::with_tied_mirrors(console, module, nodes).await?;
-            for companion in modules.iter().filter(|it| *it != module) {
+            let companions = Vec::from_iter(modules.iter().filter(|it| *it != module).cloned());
+            running.take_along(&companions)?;
+            for companion in &companions {
                 layout.also_place(companion, nodes)?;
                 adoption::try_on_new_nodes(console, l, companion, nodes).await?;
             }
-            moving::precopy(console, &modules, nodes, shown).await
+            moving::precopy(console, &modules, nodes, running).await?;
+            running.propose()
         };
         prepared.await.map_err(|error| unchanged(&format!("{error:#}")))?;
     }

@@ -112,6 +112,26 @@ impl ConsoleSite {
         assert!(copied < 1 << 20, "the large file did not go ahead: {copied}");
     }
 
+    /// Cancels a move to node3 while that node is still being checked.
+    fn cancels_a_move_at_once(&self) {
+        let (cluster, gate) = (&self.pair.cluster, self.path("gate"));
+        let script = cluster.own_state_dir(0).join("active/demo/bin/confcheck");
+        let text = format!(
+            "#!/bin/sh\ng={}\n: >$g\nwhile [ -e $g ]; do sleep 0.1; done\n",
+            gate.display()
+        );
+        fs::write(&script, text).expect("it can be written");
+        fs::set_permissions(&script, fs::Permissions::from_mode(0o755)).expect("it exists");
+        let moving = self.start_cluster(0, "place demo node1 node3", "");
+        assert!(comes_true(|| gate.exists()));
+        let said = self.cluster(1, "place demo node1 node2", "").expect("cancelled");
+        assert!(said.contains("the move is cancelled"), "{said}");
+        fs::remove_file(gate).and_then(|()| fs::remove_file(script)).expect("they exist");
+        let said = moving.wait_with_output().expect("it ends").stdout;
+        assert!(String::from_utf8_lossy(&said).contains("the move was cancelled"));
+        self.protects_on(0, 1);
+    }
+
     /// Cuts the power of the primary, and checks that `secondary` takes over with every write.
     fn fails_over(&mut self, primary: usize, secondary: usize, client: Workload, begun: Instant) {
         // The API restarts when a layout is applied.
@@ -291,6 +311,7 @@ fn a_mirror_returns_to_its_old_secondary_if_the_primary_dies_at_the_end_of_a_mov
     let third = site.new_machine("node3");
     site.cluster(0, &format!("add-node node3 {}", third.address), &third.code).expect("added");
     site.protects_on(0, 1);
+    site.cancels_a_move_at_once();
     let installed = site.pair.cluster.own_state_dir(1).join("modules/demo");
     let mut change = site.start_cluster(0, "place demo node1 node3", "");
     assert!(comes_true(|| !installed.exists()));

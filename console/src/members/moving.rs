@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use axum::{Json, extract::State, routing::post};
+use futures_util::future::join_all;
 use havre_core::{
     config::layout::LayoutEdit,
     effect::PrecopyProgress,
@@ -58,9 +59,17 @@ pub struct PendingMove {
     /// The bytes that this pass has compared or copied.
     pub bytes: u64,
     pub is_cancelled: bool,
+    /// Whether the members are voting, so that the move can no longer be cancelled.
+    #[serde(skip)]
+    is_proposed: bool,
 }
 
 impl PendingMove {
+    /// Returns whether the move is known to need a copy.
+    pub(super) const fn is_shown(&self) -> bool {
+        !self.node.is_empty()
+    }
+
     fn modules(&self) -> impl Iterator<Item = &str> {
         std::iter::once(&self.module).chain(&self.companions).map(String::as_str)
     }
@@ -77,10 +86,44 @@ impl std::fmt::Display for PendingMove {
     }
 }
 
-/// Shows a move as pending until it is dropped.
-pub(super) struct ShownMove<'a>(&'a watch::Sender<Option<PendingMove>>, Vec<MirrorMove>);
+/// Keeps a move pending, from its request until it is dropped.
+pub(super) struct RunningMove<'a>(&'a watch::Sender<Option<PendingMove>>, Vec<MirrorMove>);
 
-impl ShownMove<'_> {
+impl<'a> RunningMove<'a> {
+    pub(super) fn begin(console: &'a Console, module: &str) -> Result<Self> {
+        let pending = &console.state::<MembersState>().pending_move;
+        let new = PendingMove {
+            module: module.to_owned(),
+            companions: Vec::new(),
+            node: String::new(),
+            pass: 0,
+            bytes: 0,
+            is_cancelled: false,
+            is_proposed: false,
+        };
+        let is_first = pending.send_if_modified(|it| it.is_none() && it.replace(new).is_none());
+        ensure!(is_first, "another move has just begun");
+        Ok(Self(pending, Vec::new()))
+    }
+
+    /// Changes the pending move, unless it has been cancelled.
+    fn proceed(&self, change: impl FnOnce(&mut PendingMove)) -> Result<()> {
+        let is_changed = self.0.send_if_modified(|pending| {
+            pending.as_mut().filter(|it| !it.is_cancelled).map(change).is_some()
+        });
+        ensure!(is_changed, CANCELLED);
+        Ok(())
+    }
+
+    pub(super) fn take_along(&self, companions: &[String]) -> Result<()> {
+        self.proceed(|it| it.companions = companions.to_vec())
+    }
+
+    /// Ends the time in which the move can be cancelled.
+    pub(super) fn propose(&self) -> Result<()> {
+        self.proceed(|it| it.is_proposed = true)
+    }
+
     /// Ends a move that has failed. A node that cannot be told forgets the copy when it expires.
     pub(super) async fn give_up(&self, console: &Console) {
         for mirror in &self.1 {
@@ -89,7 +132,7 @@ impl ShownMove<'_> {
     }
 }
 
-impl Drop for ShownMove<'_> {
+impl Drop for RunningMove<'_> {
     fn drop(&mut self) {
         self.0.send_replace(None);
     }
@@ -127,7 +170,7 @@ pub(super) fn routes(table: &mut RouteTable) {
     let handler = post(async |State(console): ConsoleState, Json(module): Json<String>| {
         Json(cancel_here(&console, &module))
     });
-    table.api(cancel.takes::<String>().answers::<bool>(), handler);
+    table.api(cancel.takes::<String>().answers::<CancelOutcome>(), handler);
 }
 
 async fn take_step(
@@ -144,12 +187,24 @@ async fn take_step(
     done.await.map(Json).map_err(|error| conflict(format!("{error:#}")))
 }
 
-/// Returns whether a move of this module was pending on this node.
-fn cancel_here(console: &Console, module: &str) -> bool {
-    console.state::<MembersState>().pending_move.send_if_modified(|pending| {
-        let own = pending.as_mut().filter(|it| it.modules().any(|name| name == module));
-        own.map(|it| it.is_cancelled = true).is_some()
-    })
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+enum CancelOutcome {
+    NoMove,
+    Cancelled,
+    TooLate,
+}
+
+fn cancel_here(console: &Console, module: &str) -> CancelOutcome {
+    let mut outcome = CancelOutcome::NoMove;
+    console.state::<MembersState>().pending_move.send_modify(|pending| {
+        if let Some(own) = pending.as_mut().filter(|it| it.modules().any(|name| name == module)) {
+            own.is_cancelled = !own.is_proposed;
+            outcome =
+                if own.is_cancelled { CancelOutcome::Cancelled } else { CancelOutcome::TooLate };
+        }
+    });
+    outcome
 }
 
 /// Cancels a pending move if `edit` places its module again, and refuses any other change. Returns
@@ -157,27 +212,32 @@ fn cancel_here(console: &Console, module: &str) -> bool {
 pub(super) async fn make_way(console: &Console, edit: &LayoutEdit) -> Result<bool> {
     let mut is_done = false;
     if let LayoutEdit::Place { module, nodes } = edit {
-        for node in console.nodes() {
+        let replies = console.nodes().iter().map(async |node| {
             let reply = timeout(ALIVE_WITHIN, console.client(node).post(CANCEL, module)).await;
-            is_done |= matches!(reply, Ok(Ok(true)));
-        }
+            reply.ok()?.ok()
+        });
+        let outcome = join_all(replies).await.into_iter().flatten().max();
+        ensure!(
+            outcome != Some(CancelOutcome::TooLate),
+            "the members are already voting on a move of {module}; place it again when `havre \
+             cluster members` shows that change as complete"
+        );
         let present = console.membership.config().seen_by(Some(module)).node_names();
-        is_done &= nodes.len() == present.len() && present.iter().all(|it| nodes.contains(it));
+        is_done = outcome == Some(CancelOutcome::Cancelled)
+            && nodes.len() == present.len()
+            && present.iter().all(|it| nodes.contains(it));
     }
     let mut pending = console.state::<MembersState>().pending_move.subscribe();
     let ended = pending.wait_for(|it| it.as_ref().is_none_or(|it| !it.is_cancelled));
     let late = "the cancelled move has not ended yet: check that all nodes respond, and try again";
     let left = timeout(CANCEL_LIMIT, ended).await.context(late)??.clone();
-    let Some(PendingMove { module, node, .. }) = left.filter(|_| !is_done) else {
+    let Some(PendingMove { module, .. }) = left.filter(|_| !is_done) else {
         return Ok(is_done);
     };
-    bail!(
-        "{module} is being copied to {node}; wait, or cancel that move by placing {module} on its \
-         present nodes"
-    )
+    bail!("{module} is being moved; wait, or cancel that move by placing it on its present nodes")
 }
 
-/// Returns `module`, and the mirrors that could not run without moving to `nodes` too.
+/// Returns `module`, and then the mirrors that could not run without moving to `nodes` too.
 pub(super) async fn with_tied_mirrors(
     console: &Console,
     module: &str,
@@ -196,41 +256,28 @@ pub(super) async fn with_tied_mirrors(
 }
 
 /// Fills the new node among `nodes`. Leaves out a mirror that has no protection to keep, and does
-/// nothing if one of the nodes runs a release without the pre-copy. `shown` keeps the move on
-/// display.
-pub(super) async fn precopy<'a>(
-    console: &'a Console,
+/// nothing if one of the nodes runs a release without the pre-copy.
+pub(super) async fn precopy(
+    console: &Console,
     modules: &[String],
     nodes: &[String],
-    shown: &mut Option<ShownMove<'a>>,
+    running: &mut RunningMove<'_>,
 ) -> Result<()> {
-    let (pending, begun) =
-        (&console.state::<MembersState>().pending_move, std::time::Instant::now());
+    let begun = std::time::Instant::now();
     let mirrors = loop {
         let mut found = Vec::new();
         for module in modules {
             found.extend(MirrorMove::find(console, module, nodes, begun.elapsed()).await?);
         }
-        let (Some((first, _)), [module, companions @ ..]) = (found.first(), modules) else {
-            return Ok(());
-        };
-        if shown.is_none() {
-            let (module, companions) = (module.clone(), companions.to_vec());
-            let node = first.newcomer.clone();
-            let new =
-                PendingMove { module, companions, node, pass: 0, bytes: 0, is_cancelled: false };
-            let is_first = pending.send_if_modified(|it| it.is_none() && it.replace(new).is_none());
-            ensure!(is_first, "another move has just begun");
-            *shown = Some(ShownMove(pending, Vec::new()));
-        }
+        let Some((first, _)) = found.first() else { return Ok(()) };
+        running.proceed(|it| it.node.clone_from(&first.newcomer))?;
         if found.iter().all(|(_, start)| *start == CopyStart::Now) {
             break Vec::from_iter(found.into_iter().map(|(mirror, _)| mirror));
         }
-        ensure!(pending.borrow().as_ref().is_some_and(|it| !it.is_cancelled), CANCELLED);
         tokio::time::sleep(POLL_PERIOD).await;
     };
-    shown.iter_mut().for_each(|it| it.1.clone_from(&mirrors));
-    pending.send_modify(|it| it.iter_mut().for_each(|it| it.pass = 1));
+    running.1.clone_from(&mirrors);
+    running.proceed(|it| it.pass = 1)?;
     for mirror in &mirrors {
         match mirror.cancel(console).await {
             Err(error) if matches!(error.downcast_ref(), Some(ClientError::UnknownRoute)) => {
