@@ -51,15 +51,15 @@ function Expect-Same([string] $Found, [string] $Pattern) {
 }
 
 # Expects a start to end at once, and only, while another program listens on the $Port.
-$global:Sockets = @()
-function netstat.exe { 'Aktive Verbindungen', '' + $Sockets }
 function Expect-PortCheck([string] $Module, [int] $Port) {
-    $global:Sockets = "  TCP  127.0.0.2:$Port  0.0.0.0:0  LISTENING  5", "  UDP  0.0.0.0:$Port  *:*  6",
-        "  TCP  0.0.0.0:${Port}0  0.0.0.0:0  LISTENING  7"
+    $netstat = "$env:SystemRoot/System32/netstat.exe"
+    $sockets = 'Aktive Verbindungen', '', "  TCP  127.0.0.2:$Port  0.0.0.0:0  LISTENING  5",
+        "  UDP  0.0.0.0:$Port  *:*  6", "  TCP  0.0.0.0:${Port}0  0.0.0.0:0  LISTENING  7" -join "`n"
+    Add-Program $netstat "echo '$sockets'"
     Expect passes $Module/start_prim '*start *'
-    $global:Sockets += "  TCP    0.0.0.0:$Port    0.0.0.0:0    ABHOEREN    8"
+    Add-Program $netstat "echo '$sockets`n  TCP    0.0.0.0:$Port    0.0.0.0:0    ABHOEREN    8'"
     Expect fails $Module/start_prim "another program listens on 0.0.0.0:${Port}: * -Id 8"
-    $global:Sockets = @()
+    Remove-Item $netstat
     Expect passes $Module/start_prim '*start *'
 }
 

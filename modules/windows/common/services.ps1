@@ -79,8 +79,10 @@ function Assert-FreePort([object] $Service) {
     try {
         if (Invoke-Part Get-SettingsFile $Service | Where-Object { Test-Edited $_ }) { return }
         $needed = @(Invoke-Part Get-Endpoint $Service) -replace '^\*?:(?=\d+$)', '0.0.0.0:'
+        if (-not $needed) { return }
+        $sockets = Invoke-Program "$env:SystemRoot/System32/netstat.exe" -Arguments '-ano' -LimitS 5
         # The state is translated, but only a listener has the remote port 0.
-        $listeners = @(if ($needed) { netstat.exe -ano }) -match '^\s*TCP\s+\S+\s+\S+:0\s'
+        $listeners = $sockets.Lines -match '^\s*TCP\s+\S+\s+\S+:0\s'
         $taken = @($listeners | Where-Object { (-split $_)[1] -in $needed })
     } catch {
         return Write-Verbose 'The start reports what is wrong.'
