@@ -35,6 +35,7 @@ Examples:
 /// How long to wait for the daemon. The time is short, so that the user finds out quickly if the
 /// daemon hangs.
 const ANSWER_LIMIT: Duration = Duration::from_secs(5);
+const AWAITS_RESYNC: &str = "until it can become secondary; see the verdict";
 
 #[derive(Debug, Args)]
 pub(super) struct StateArgs {
@@ -154,8 +155,11 @@ pub(super) fn text_of(
         text.push_str("no module is configured; use `havre module install` and `module config`\n");
     }
     for module in &node.modules {
-        describe(&mut text, module, snapshot, colours);
-        if let Some(verdict) = verdicts.iter().find(|verdict| verdict.name == module.name) {
+        let verdict = verdicts.iter().find(|verdict| verdict.name == module.name);
+        let is_served = verdict.is_some_and(|it| !it.verdict.serving.is_empty());
+        describe(&mut text, module, colours);
+        advise(&mut text, module, snapshot, is_served);
+        if let Some(verdict) = verdict {
             verdict::describe(&mut text, verdict, verbose);
         }
         if let Some(summary) = backups.get(&module.name) {
@@ -168,8 +172,7 @@ pub(super) fn text_of(
     text
 }
 
-fn describe(text: &mut String, module: &ModuleStatus, snapshot: &NodeSnapshot, colours: bool) {
-    let (now, waits) = (snapshot.now, snapshot.waits.get(&module.name));
+fn describe(text: &mut String, module: &ModuleStatus, colours: bool) {
     let state = paint(&format!("{} {}", module.state, module.phase), module.phase, colours);
     let data = currency(module);
     text.push_str(&format!("{:<16} {state}{data}\n", terminal::line(&module.name)));
@@ -196,6 +199,20 @@ fn describe(text: &mut String, module: &ModuleStatus, snapshot: &NodeSnapshot, c
     }
     checks::switched_off(text, &module.checks.switches);
     checks::unused(text, module);
+}
+
+/// Says why the module is in its state, and what to do. `is_served` says that the application runs
+/// somewhere, which the new node of a move cannot tell from its own peer.
+fn advise(text: &mut String, module: &ModuleStatus, snapshot: &NodeSnapshot, is_served: bool) {
+    use WaitReason::{ConfigurationDiffers, InconsistentCopy, NeverStarted, NotUpToDate};
+    let (now, waits) = (snapshot.now, snapshot.waits.get(&module.name));
+    let is_about_copy = matches!(
+        module.wait,
+        Some(ConfigurationDiffers { .. } | InconsistentCopy | NeverStarted | NotUpToDate)
+    );
+    if is_served && is_about_copy && module.lineage.current.is_none() {
+        return line(text, format_args!("  waits          {AWAITS_RESYNC}"));
+    }
     if module.wait == Some(WaitReason::NoQuorum) && module.witness_problem().is_some() {
         line(text, format_args!("  waits          for the primary or its copy of the witness"));
     } else if let Some(at) = module.wakes_at() {
@@ -203,15 +220,17 @@ fn describe(text: &mut String, module: &ModuleStatus, snapshot: &NodeSnapshot, c
         line(text, format_args!("  waits          {left} more (`handle_time`); the cause is gone"));
     } else if module.wait == Some(WaitReason::NotUpToDate) && has_serving_peer(module) {
         // A node whose state disk hangs cannot revise its reason.
-        line(text, format_args!("  waits          until it can become secondary; see the verdict"));
+        line(text, format_args!("  waits          {AWAITS_RESYNC}"));
     } else if let Some(waits) = waits {
         line(text, format_args!("  waits          {waits}"));
     }
     let since = span(now.since(module.since));
     line(text, format_args!("  since          {since}: {}", module.reason));
-    // During a restore on either node, the lines above say what to do.
-    if module.state == State::Stop && waits.is_none() && snapshot.restore(&module.name).is_none() {
-        line(text, format_args!("  next           {}", next_step(module)));
+    // During a restore on either node, or a change of members, the other lines say what to do.
+    let is_guided = snapshot.restore(&module.name).is_some()
+        || module.safeguards.as_ref().is_some_and(|it| it.awaits_members);
+    if module.state == State::Stop && waits.is_none() && !is_guided {
+        line(text, format_args!("  next           {}", next_step(module, is_served)));
     }
 }
 
@@ -238,9 +257,9 @@ fn currency(module: &ModuleStatus) -> &'static str {
 }
 
 /// Returns advice on how to start a stopped module again.
-fn next_step(module: &ModuleStatus) -> String {
+fn next_step(module: &ModuleStatus, is_served: bool) -> String {
     let name = &module.name;
-    if module.farm.is_none() && module.lineage.current.is_none() {
+    if module.farm.is_none() && module.lineage.current.is_none() && !is_served {
         return format!(
             "`havre prim -m {name}` on the node that has the correct data, then `havre start -m \
              {name}` on the other node (files that differ there will be quarantined)"
@@ -398,6 +417,23 @@ mod tests {
         {
             module.lineage.peer_in_sync = was_in_sync;
             assert_eq!(currency(module), words);
+        }
+    }
+
+    #[test]
+    fn a_node_without_a_copy_suggests_prim_only_if_the_application_runs_nowhere() {
+        for (state, wait) in
+            [(State::Wait, Some(WaitReason::InconsistentCopy)), (State::Stop, None)]
+        {
+            let mut node = node_status(&["db"]);
+            let module = &mut node.modules[0];
+            (module.state, module.wait, module.lineage.current) = (state, wait, None);
+            let snapshot = NodeSnapshot::of(Instant::from_millis(70_000), node);
+            for is_served in [false, true] {
+                let mut text = String::new();
+                advise(&mut text, &snapshot.node.modules[0], &snapshot, is_served);
+                assert_eq!(text.contains("prim"), !is_served, "{text}");
+            }
         }
     }
 

@@ -106,7 +106,12 @@ impl ConsoleSite {
         fill.args(["-c", "head -c 2M /dev/urandom >\"$0\""]).arg(large);
         let filled = self.pair.cluster.spawn(0, &mut fill).and_then(|mut it| it.wait());
         assert!(filled.expect("sh").success());
-        self.cluster(1, "place demo node1 node3", "").expect("moved");
+        let mut moving = self.start_cluster(1, "place demo node1 node3", "");
+        while moving.try_wait().expect("it runs").is_none() {
+            // The API restarts when a node applies the change.
+            self.pair.cluster.havre(0, &["state", "-l"]).expect("the daemon replies");
+        }
+        assert!(moving.wait().expect("it has ended").success());
         self.protects_on(0, third);
         let copied = self.pair.bytes_resynchronised(third).expect("a log");
         assert!(copied < 1 << 20, "the large file did not go ahead: {copied}");

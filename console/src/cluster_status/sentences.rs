@@ -116,7 +116,7 @@ fn refined_finding(
     module: &ModuleOverview,
 ) -> (String, String) {
     let verdict = &module.verdict;
-    let (mut cause, mut remedy) = finding(l, cluster_status, verdict);
+    let (mut cause, mut remedy) = finding_in_change(l, cluster_status, module);
     if let (Protection::Unprotected, [only]) = (verdict.protection, &verdict.serving[..])
         && lacks_standby(&verdict.cause)
     {
@@ -153,11 +153,6 @@ fn refined_finding(
         VerdictCause::Trouble { problem, .. } if *problem == ClientSilence::Blocked.problem() => {
             remedy = cause_words::unblock(l);
         }
-        VerdictCause::Silent { node }
-            if verdict.serving.iter().filter_map(status).any(awaits_members) =>
-        {
-            remedy = format!("{remedy} {}", cause_words::change_waits(l, node));
-        }
         VerdictCause::StartFailed { node, .. } if verdict.serving.is_empty() => {
             remedy = status(node).and_then(|it| unattended_remedy(l, node, it)).unwrap_or(remedy);
         }
@@ -176,6 +171,30 @@ fn refined_finding(
         remedy = cause_words::see_dependency(l, needed);
     }
     (cause, remedy)
+}
+
+/// Returns the cause and the remedy, with what an unfinished membership change adds to them.
+fn finding_in_change(
+    l: Language,
+    cluster_status: &ClusterStatus,
+    module: &ModuleOverview,
+) -> (String, String) {
+    let verdict = &module.verdict;
+    let (cause, remedy) = finding(l, cluster_status, verdict);
+    let safeguards = |node: &String| cluster_status.status(node, &module.name)?.safeguards.as_ref();
+    match &verdict.cause {
+        VerdictCause::Silent { node }
+            if verdict.serving.iter().filter_map(safeguards).any(|it| it.awaits_members) =>
+        {
+            (cause, format!("{remedy} {}", cause_words::change_waits(l, node)))
+        }
+        VerdictCause::Waits { node, reason: WaitReason::NoQuorum }
+            if safeguards(node).is_some_and(|it| it.awaits_new_witness) =>
+        {
+            (format!("{cause} {}", cause_words::old_witness_counts(l)), remedy)
+        }
+        _ => (cause, remedy),
+    }
 }
 
 /// Returns a stopped node whose generation follows that of the other node.
@@ -212,10 +231,6 @@ fn unattended_remedy(l: Language, node: &str, status: &ModuleStatus) -> Option<S
             (status.reason_code() == ReasonCode::Failback).then(|| cause_words::fix_cause(l, node))
         }
     }
-}
-
-fn awaits_members(status: &ModuleStatus) -> bool {
-    status.safeguards.as_ref().is_some_and(|it| it.awaits_members)
 }
 
 fn confcheck_problem(status: Option<&ModuleStatus>) -> Option<&String> {

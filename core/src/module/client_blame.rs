@@ -71,6 +71,8 @@ struct FailingSpell {
     open_ports: Option<u8>,
     settings: Option<u64>,
     were_others_bad: bool,
+    /// Whether the others were bad, but are no longer, and this node has not failed since.
+    have_others_recovered: bool,
     /// Whether the others have failed too late for a cause that all nodes share.
     have_others_failed_anew: bool,
 }
@@ -88,6 +90,7 @@ impl FailingSpell {
             open_ports: None,
             settings: None,
             were_others_bad: false,
+            have_others_recovered: false,
             have_others_failed_anew: false,
         }
     }
@@ -180,6 +183,9 @@ impl ClientBlame {
             }
             (shared.last, spell.were_others_bad) = (now, true);
         }
+        spell.have_others_recovered = spell.were_others_bad
+            && !are_others_bad
+            && self.shared.is_some_and(|it| spell.last <= it.last);
         // Each node may have had a fault of its own, so this one must show a path too. Clients may
         // answer no probe, and a lasting recovery of the others must then do.
         let is_over = spell.has_path || self.shared.is_some_and(|it| now >= it.last + PAUSE_MAX);
@@ -215,6 +221,10 @@ impl ClientBlame {
 
     pub(super) fn cause(&self) -> Option<BlamedFor> {
         Some(self.lasting()?.lost_client.map_or(BlamedFor::Refusals, |_| BlamedFor::LostReplies))
+    }
+
+    pub(super) fn have_others_recovered(&self) -> bool {
+        self.spell.is_some_and(|it| it.have_others_recovered)
     }
 
     pub(super) fn has_refused(&self) -> bool {
@@ -391,6 +401,7 @@ mod tests {
             node.are_others_bad = false;
             node.run(598, idle(0));
             assert!(node.blame.cause().is_some());
+            assert_eq!(node.blame.have_others_recovered(), is_shared);
             node.run(2, idle(0));
             assert_eq!(node.blame.cause().is_none(), is_shared);
         }

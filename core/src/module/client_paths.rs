@@ -47,6 +47,8 @@ pub(super) enum PathDeficit {
     SomeClients,
     Ports,
     Replies,
+    /// The nodes have both lost their replies, and only the other has shown that this is over.
+    SharedReplies,
     Echo,
 }
 
@@ -60,6 +62,10 @@ impl PathDeficit {
             Self::Ports => "a port of the application is blocked on this node; check its firewall",
             Self::Replies => {
                 "this node's replies have not reached its clients; check its routes and its gateway"
+            }
+            Self::SharedReplies => {
+                "both nodes' replies were lost, and only the other node has served clients since; \
+                 this ends by itself when a client answers a ping, or after 10 minutes"
             }
             Self::Echo => {
                 "only this node's pings are lost or bounced on their way to a client; check this \
@@ -306,7 +312,9 @@ impl PathComparison {
     }
 
     fn lost_replies(&self) -> Option<PathDeficit> {
-        (self.blame.cause() == Some(BlamedFor::LostReplies)).then_some(PathDeficit::Replies)
+        let is_past = self.blame.have_others_recovered();
+        let deficit = if is_past { PathDeficit::SharedReplies } else { PathDeficit::Replies };
+        (self.blame.cause() == Some(BlamedFor::LostReplies)).then_some(deficit)
     }
 
     /// Returns what ends the protection. If each node reaches other clients, neither is better.

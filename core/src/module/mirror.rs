@@ -195,6 +195,8 @@ struct MirrorPeer {
     early: Option<Claim>,
     /// Whether heartbeats have stopped on the network that carries replication.
     flow_is_down: bool,
+    /// A peer that a membership change has brought has until then to become secondary.
+    is_new_until: Option<Instant>,
 }
 
 #[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
@@ -292,8 +294,6 @@ pub struct Mirror {
     restraint: MirrorRestraint,
     retirement: WitnessRetirement,
     relinking: Relinking,
-    /// A new peer has until then to install the module, and to become secondary.
-    new_peer_until: Option<Instant>,
     reach: NetworkReach,
     clients: ReachComparison,
     placement: placement::PlacementTimes,
@@ -374,7 +374,6 @@ impl Mirror {
             restraint: MirrorRestraint::default(),
             retirement: WitnessRetirement::None,
             relinking: Relinking::None,
-            new_peer_until: None,
             reach: NetworkReach { other_witness, ..NetworkReach::default() },
             clients: ReachComparison::default(),
             placement: placement::PlacementTimes::INITIAL,

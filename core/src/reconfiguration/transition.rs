@@ -393,7 +393,11 @@ impl Reconfiguration {
                 out.push(ReconfigurationAction::Command(other.module, ModuleCommand::Start));
             }
         }
-        Some(format!("{} must first run on the node that keeps it", status.name))
+        Some(format!(
+            "{} must first run on the node that keeps it. If that node is dead, replace it, or \
+             place the module elsewhere with `--also-remove`",
+            status.name
+        ))
     }
 
     /// Returns whether the newest layout takes an address away from `node`.

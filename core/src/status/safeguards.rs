@@ -120,6 +120,9 @@ pub struct MirrorSafeguards {
     /// Whether a membership change has just given the mirror a peer that has not started it yet.
     #[serde(default)]
     pub expects_new_peer: bool,
+    /// Whether a change replaces or moves the witness, and this node still uses the old one.
+    #[serde(default)]
+    pub awaits_new_witness: bool,
     /// Whether the mirror has retired its witness, and so applies a new layout without parting.
     #[serde(skip)]
     pub has_retired_witness: bool,

@@ -186,19 +186,10 @@ fn weakness(primary: &Member<'_>, other: &Member<'_>) -> Option<VerdictCause> {
     {
         return Some(cause);
     }
-    let is_changing = other.awaits_members() || primary.awaits_members();
+    if let Some(cause) = changing_members(primary, other) {
+        return Some(cause);
+    }
     match other.shown {
-        Some(_) if is_changing => {
-            return Some(VerdictCause::Waits { node, reason: WaitReason::MembersChanging });
-        }
-        // The old secondary has given the mirror up.
-        None if is_changing && other.is_alive() => {
-            let (node, reason) = (primary.name(), WaitReason::MembersChanging);
-            return Some(VerdictCause::Waits { node, reason });
-        }
-        _ if primary.safeguards().is_some_and(|own| own.expects_new_peer) => {
-            return Some(VerdictCause::Changing { node });
-        }
         None | Some((State::Stop, _)) => return Some(other.obstacle()),
         _ if primary.misses(other) || other.misses(primary) => {
             return Some(VerdictCause::NotHeard { node });
@@ -239,6 +230,16 @@ fn weakness(primary: &Member<'_>, other: &Member<'_>) -> Option<VerdictCause> {
     let starting = pending.map(|_| VerdictCause::Changing { node: primary.name() });
     let refused = || [primary, other].into_iter().find_map(refused_by_confcheck);
     primary.defect().or_else(|| other.defect()).or_else(refused).or(starting)
+}
+
+/// Returns a cause if a membership change explains why `other` is not secondary.
+fn changing_members(primary: &Member<'_>, other: &Member<'_>) -> Option<VerdictCause> {
+    if (other.awaits_members() || primary.awaits_members()) && other.is_alive() {
+        // An old secondary has no state once it has given the mirror up.
+        let node = if other.shown.is_some() { other.name() } else { primary.name() };
+        return Some(VerdictCause::Waits { node, reason: WaitReason::MembersChanging });
+    }
+    primary.safeguards()?.expects_new_peer.then(|| VerdictCause::Changing { node: other.name() })
 }
 
 /// Returns a cause if the application or its settings have changed on this node, so that a failover

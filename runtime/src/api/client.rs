@@ -38,6 +38,9 @@ use crate::{
 const PREFIX: &str = "/api/v1/";
 /// The timeout for a request that runs no scripts.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long a request waits for an API that restarts after a membership change.
+const RESTART_LIMIT: Duration = Duration::from_secs(4);
+const RESTART_POLL: Duration = Duration::from_millis(50);
 
 #[derive(Debug, Error)]
 pub enum ClientError {
@@ -304,9 +307,35 @@ impl AdminClient {
         path: &str,
         body: Bytes,
     ) -> Result<Bytes, ClientError> {
-        match timeout(grace_period(path, REQUEST_TIMEOUT), self.ask(method, path, body)).await {
-            Ok(answer) => answer,
-            Err(_) => Err(ClientError::Silent),
+        let answer = self.ask_patiently(method, path, body);
+        let answer = timeout(grace_period(path, REQUEST_TIMEOUT), answer).await;
+        answer.unwrap_or(Err(ClientError::Silent))
+    }
+
+    /// Repeats a request while the API restarts, unless the daemon may have carried it out.
+    async fn ask_patiently(
+        &self,
+        method: Method,
+        path: &str,
+        body: Bytes,
+    ) -> Result<Bytes, ClientError> {
+        let (mut rest, mut is_last) = (RESTART_LIMIT, false);
+        loop {
+            let answer = self.ask(method.clone(), path, body.clone()).await;
+            let may_repeat = match answer {
+                Err(ClientError::NotRunning(_)) => true,
+                Err(ClientError::Silent) => method == Method::GET,
+                _ => false,
+            };
+            if !may_repeat || is_last {
+                return answer;
+            }
+            // Without the marker, one more attempt is due, because a restart may just have ended.
+            is_last = rest.is_zero() || !local::restart_marker(&self.state_dir).exists();
+            if !is_last {
+                tokio::time::sleep(RESTART_POLL).await;
+                rest = rest.saturating_sub(RESTART_POLL);
+            }
         }
     }
 

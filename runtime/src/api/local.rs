@@ -24,6 +24,11 @@ pub fn socket(state_dir: &Path) -> PathBuf {
     state_dir.join("havre.sock")
 }
 
+/// Returns the file that exists while a running daemon restarts its API. Clients then try again.
+pub(crate) fn restart_marker(state_dir: &Path) -> PathBuf {
+    state_dir.join("havre.sock.restarting")
+}
+
 /// Listens on the socket, with mode 0600. The caller must hold the lock on the state directory,
 /// because only that lock proves that an existing socket is stale and may be removed.
 #[cfg(unix)]

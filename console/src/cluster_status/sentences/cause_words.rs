@@ -189,6 +189,11 @@ words! {
          beenden Sie einen Umzug mit „havre cluster remove-node {node}“."
         "Un cambio del clúster está esperando a {node}. Si está averiado, sustitúyalo, o termine \
          un traslado con «havre cluster remove-node {node}».";
+    old_witness_counts()
+        "The change of witness is not complete, so only the old witness can vote."
+        "Le changement de témoin n’est pas terminé : seul l’ancien témoin peut voter."
+        "Der Wechsel des Witness ist nicht abgeschlossen, daher zählt nur der alte Witness."
+        "El cambio de testigo no ha terminado, así que únicamente vota el testigo antiguo.";
     not_heard(node)
         "{node} is up, but heartbeats are not getting through between the servers."
         "{node} est allumé, mais les heartbeats ne passent pas entre les serveurs."

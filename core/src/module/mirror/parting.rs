@@ -171,8 +171,8 @@ impl Mirror {
             self.relink(out);
         }
         if is_new_peer {
-            self.new_peer_until = Some(now + settings.timeout);
             (self.peer, self.edition) = (MirrorPeer::default(), EditionWatch::default());
+            self.peer.is_new_until = Some(now + settings.timeout);
             // The dirty regions say nothing about the copy of another machine.
             self.full_resync |= self.serving();
         }
@@ -190,7 +190,7 @@ impl Mirror {
     pub(super) fn relink_if_due(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
         let agrees = self.summary().is_some_and(|it| it.signature == self.settings.signature);
         if self.summary().is_some_and(|it| it.state == State::Second) {
-            self.new_peer_until = None;
+            self.peer.is_new_until = None;
         }
         match self.relinking {
             Relinking::AwaitsPeer if agrees => {

@@ -2,6 +2,7 @@
 
 use super::{FollowingProgress, Mirror, MirrorMode, SecondaryProgress};
 use crate::{
+    effect::WitnessChange,
     generation::CopyState,
     module::{
         script,
@@ -243,7 +244,11 @@ impl Mirror {
             peer_is_full: self.summary().and_then(|it| it.fitness).is_some_and(|it| !it.has_room),
             peer_is_cut_off: self.clients.is_other_cut_off(now),
             awaits_members: self.awaits_members(),
-            expects_new_peer: self.new_peer_until.is_some_and(|until| now < until),
+            expects_new_peer: self.peer.is_new_until.is_some_and(|until| now < until),
+            awaits_new_witness: matches!(
+                self.restraint.witness_change,
+                WitnessChange::Alone | WitnessChange::Combined
+            ),
             has_retired_witness: self.switches_in_sync(),
         }
     }

@@ -1,7 +1,7 @@
 //! Runs the daemon's API and its console, each on a thread of its own. Both start again after a
 //! membership change, so that they use the new addresses and certificates.
 
-use std::sync::Arc;
+use std::{fs, sync::Arc};
 
 use anyhow::{Context as _, Result};
 use tracing::error;
@@ -52,6 +52,7 @@ impl DaemonServices {
             thread
         });
         let api = serve_api::<P>(api, membership.stream_security()?, ports)?;
+        let _ = fs::remove_file(local::restart_marker(&self.api.state_dir));
         self.threads = [api].into_iter().chain(console).collect();
         Ok(())
     }
@@ -67,7 +68,13 @@ impl DaemonServices {
         }
         // Dropping a service waits for its thread, which must not stall the agent.
         let threads = std::mem::take(&mut self.threads);
-        on_a_thread(move || drop(threads)).await;
+        let marker = local::restart_marker(&self.api.state_dir);
+        on_a_thread(move || {
+            // Without the marker, a client fails instead of waiting.
+            let _ = fs::write(marker, "");
+            drop(threads);
+        })
+        .await;
         self.start(platform, membership)
     }
 }
