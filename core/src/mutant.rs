@@ -275,6 +275,8 @@ mutants! {
     LayoutTrustsOldRecord,
     /// A primary joins its new secondary while the old one still has the mirror.
     LayoutOvertakesLeaver,
+    /// The new node of a move installs the mirror while the old pair can still run it.
+    LayoutInstallsEarly,
     /// The files of a pre-copy pass for those of a first start.
     LayoutTrustsPrecopy,
     /// A node is told of its new address only at the old one.

@@ -280,7 +280,7 @@ impl Reconfiguration {
         // that node does not listen yet.
         let mut movers = self.reachable(&newest);
         movers.retain(|node| self.moves(*node) && (*node < self.node || !self.moves(self.node)));
-        movers.extend(leavers);
+        movers.extend(leavers.into_iter().chain(self.predecessors(survey)));
         self.waiting_for = (self.behind(&peers, LayoutStage::Parted))
             .or_else(|| self.behind(&movers, LayoutStage::Applied));
         if self.waiting_for.is_none() {
@@ -338,6 +338,26 @@ impl Reconfiguration {
         let must_wait = !mutant::active(Mutant::LayoutOvertakesLeaver);
         let kept = affected.iter().filter(|it| it.gets_new_peer && must_wait);
         kept.filter_map(|it| self.partner_in_move(it)).collect()
+    }
+
+    /// Returns the members that must give a module up before this node may install it. After a
+    /// `prim`, this node and the witness would be one majority, and the old pair another.
+    fn predecessors(&self, survey: &NodeSurvey) -> Vec<NodeId> {
+        let (old, new) = (&self.running.0, &self.record.newest().0);
+        let arrives = |(name, nodes): &(&String, &BTreeSet<NodeId>)| {
+            nodes.contains(&self.node)
+                && old.history.placements.get(*name) != Some(nodes)
+                && survey.modules.iter().all(|it| it.before.name != **name)
+                // The primary has waited for the old secondary.
+                && nodes.iter().all(|it| self.stage_of(*it) < LayoutStage::Applied)
+                && !mutant::active(Mutant::LayoutInstallsEarly)
+        };
+        let mut former = Vec::new();
+        for (name, nodes) in new.history.placements.iter().filter(arrives) {
+            let leaves = |it: &NodeId| !nodes.contains(it) && new.shares_member(old, *it);
+            former.extend(old.seen_by(Some(name)).node_ids().filter(leaves));
+        }
+        former
     }
 
     /// Returns whether this node reports no progress until it has given its mirrors up. That makes

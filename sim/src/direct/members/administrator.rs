@@ -240,7 +240,11 @@ impl DirectEngine<'_> {
             self.propose(host, &edit, &Vec::from_iter(spares.into_iter().map(name)));
         }
         let Some(status) = self.module(host) else { return };
-        let has_dead_peer = status.peers.iter().any(|it| self.roster.living(it.node).is_none());
+        // A peer is also dead if a change that this node cannot apply has replaced it.
+        let is_dead = |node| {
+            self.roster.living(node).is_none_or(|it| self.roster.known_to(host, node) != Some(it))
+        };
+        let has_dead_peer = status.peers.iter().any(|it| is_dead(it.node));
         let command = match (status.state, status.wait) {
             // A second fault has followed the death of the peer, so the start must be forced.
             (State::Wait, Some(WaitReason::NotUpToDate | WaitReason::NoQuorum))

@@ -99,6 +99,23 @@ impl DirectEngine<'_> {
         }
     }
 
+    /// Checks that a host which has just installed the mirror has no earlier pair as its rival.
+    pub(super) fn check_arrival(&mut self, host: HostId) {
+        let cluster = &self.roster.machines[&host].running;
+        let is_of_old_pair = |it: &&JoinedMachine| {
+            it.is_in(cluster)
+                && it.modules.contains_key(&MODULE)
+                && it.record.applied.id() < cluster.history.id
+                && it.record.applied.0.seen_by(Some(MODULE_NAME)).arrival_of(it.id).is_some()
+        };
+        if self.roster.machines.values().filter(is_of_old_pair).count() > 1
+            && self.plan.expect.judged().contains(&Property::OnePrimary)
+        {
+            let text = format!("{host} installs the mirror, while the old pair could still run it");
+            self.violated(Property::OnePrimary, text);
+        }
+    }
+
     pub(super) fn check_verdict_in_change(&mut self, host: HostId) {
         let what = self.misleading(host);
         let Some(it) = self.roster.machines.get_mut(&host) else { return };

@@ -365,6 +365,7 @@ impl DirectEngine<'_> {
             let config = Box::new(config);
             self.accepts(host, Command::Install { module, name, signature, config, saved });
             fetched.push(module);
+            self.check_arrival(host);
         }
         self.roster.at(host).fetched = fetched;
     }
