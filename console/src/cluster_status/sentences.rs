@@ -153,6 +153,9 @@ fn refined_finding(
         VerdictCause::Trouble { problem, .. } if *problem == ClientSilence::Blocked.problem() => {
             remedy = cause_words::unblock(l);
         }
+        VerdictCause::Trouble { problem, .. } if problem == ClientSilence::AFTER_SHARED_LOSS => {
+            remedy = wait_words::be_patient(l);
+        }
         VerdictCause::StartFailed { node, .. } if verdict.serving.is_empty() => {
             remedy = status(node).and_then(|it| unattended_remedy(l, node, it)).unwrap_or(remedy);
         }
@@ -189,9 +192,10 @@ fn finding_in_change(
             (cause, format!("{remedy} {}", cause_words::change_waits(l, node)))
         }
         VerdictCause::Waits { node, reason: WaitReason::NoQuorum }
-            if safeguards(node).is_some_and(|it| it.awaits_new_witness) =>
+            if safeguards(node).is_some_and(|it| it.is_in_change) =>
         {
-            (format!("{cause} {}", cause_words::old_witness_counts(l)), remedy)
+            let cause = format!("{cause} {}", cause_words::newcomer_has_no_vote(l));
+            (cause, format!("{} {remedy}", cause_words::replace_awaited(l)))
         }
         _ => (cause, remedy),
     }

@@ -63,10 +63,7 @@ impl PathDeficit {
             Self::Replies => {
                 "this node's replies have not reached its clients; check its routes and its gateway"
             }
-            Self::SharedReplies => {
-                "both nodes' replies were lost, and only the other node has served clients since; \
-                 this ends by itself when a client answers a ping, or after 10 minutes"
-            }
+            Self::SharedReplies => crate::status::ClientSilence::AFTER_SHARED_LOSS,
             Self::Echo => {
                 "only this node's pings are lost or bounced on their way to a client; check this \
                  node's routes, its gateway and the firewalls on the way"

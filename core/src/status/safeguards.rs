@@ -32,6 +32,11 @@ pub enum ClientSilence {
 }
 
 impl ClientSilence {
+    /// The problem of a node that cannot show yet that a fault of both nodes is over.
+    pub const AFTER_SHARED_LOSS: &str = "both nodes' replies were lost, and only the other node \
+        has served clients since; this ends by itself when a client answers a ping, or after 10 \
+        minutes";
+
     pub fn problem(self) -> String {
         let text = match self {
             Self::ThisNode => {
@@ -120,9 +125,9 @@ pub struct MirrorSafeguards {
     /// Whether a membership change has just given the mirror a peer that has not started it yet.
     #[serde(default)]
     pub expects_new_peer: bool,
-    /// Whether a change replaces or moves the witness, and this node still uses the old one.
+    /// Whether a membership change that affects this mirror is not complete.
     #[serde(default)]
-    pub awaits_new_witness: bool,
+    pub is_in_change: bool,
     /// Whether the mirror has retired its witness, and so applies a new layout without parting.
     #[serde(skip)]
     pub has_retired_witness: bool,

@@ -189,11 +189,16 @@ words! {
          beenden Sie einen Umzug mit „havre cluster remove-node {node}“."
         "Un cambio del clúster está esperando a {node}. Si está averiado, sustitúyalo, o termine \
          un traslado con «havre cluster remove-node {node}».";
-    old_witness_counts()
-        "The change of witness is not complete, so only the old witness can vote."
-        "Le changement de témoin n’est pas terminé : seul l’ancien témoin peut voter."
-        "Der Wechsel des Witness ist nicht abgeschlossen, daher zählt nur der alte Witness."
-        "El cambio de testigo no ha terminado, así que únicamente vota el testigo antiguo.";
+    newcomer_has_no_vote()
+        "A change of the cluster is not complete, so a new member may be unable to vote."
+        "Une modification du cluster est en cours : un nouveau membre peut ne pas encore voter."
+        "Eine Änderung des Clusters ist offen, daher zählt ein neues Mitglied womöglich noch nicht."
+        "Hay un cambio del clúster sin terminar, así que un miembro nuevo quizá no pueda votar.";
+    replace_awaited()
+        "`havre cluster members` names the member that the change awaits. Replace it if it is dead."
+        "`havre cluster members` indique le membre attendu. Remplacez-le s’il est hors service."
+        "`havre cluster members` nennt das fehlende Mitglied. Ersetzen Sie es, falls es defekt ist."
+        "`havre cluster members` indica el miembro que falta. Sustitúyalo si está averiado.";
     not_heard(node)
         "{node} is up, but heartbeats are not getting through between the servers."
         "{node} est allumé, mais les heartbeats ne passent pas entre les serveurs."

@@ -2,7 +2,6 @@
 
 use super::{FollowingProgress, Mirror, MirrorMode, SecondaryProgress};
 use crate::{
-    effect::WitnessChange,
     generation::CopyState,
     module::{
         script,
@@ -245,10 +244,7 @@ impl Mirror {
             peer_is_cut_off: self.clients.is_other_cut_off(now),
             awaits_members: self.awaits_members(),
             expects_new_peer: self.peer.is_new_until.is_some_and(|until| now < until),
-            awaits_new_witness: matches!(
-                self.restraint.witness_change,
-                WitnessChange::Alone | WitnessChange::Combined
-            ),
+            is_in_change: self.restraint.is_held,
             has_retired_witness: self.switches_in_sync(),
         }
     }
