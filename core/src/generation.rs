@@ -61,8 +61,8 @@ impl Generation {
         Self { nonce: (RESTORE_TAG as u64) << 32 | self.nonce as u32 as u64, ..self }
     }
 
-    /// Returns whether the generation began with the data of a restore point. Those data do not
-    /// continue the data of the generations before.
+    /// Returns whether the generation began with the data of a restore point, or of an incomplete
+    /// initial sync. Those data do not continue the data of the generations before.
     pub fn is_restore(self) -> bool {
         self.nonce >> 32 == u64::from(RESTORE_TAG)
     }
@@ -205,6 +205,14 @@ impl Lineage {
             && was_forced(self, other)
             && !was_forced(other, self)
             && !mutant::active(Mutant::RestoreForgetsChoice)
+    }
+
+    /// Returns whether these data result from those of `older` by writes alone.
+    pub(crate) fn continues(&self, older: &Self) -> bool {
+        let history = self.current.iter().chain(&self.ancestors);
+        older.current.is_some()
+            && matches!(compare(self, older), Relation::Same | Relation::LocalNewer)
+            && !history.take_while(|it| Some(**it) != older.current).any(|it| it.is_restore())
     }
 
     pub fn knows(&self, generation: Generation) -> bool {

@@ -277,6 +277,10 @@ mutants! {
     LayoutOvertakesLeaver,
     /// The new node of a move installs the mirror while the old pair can still run it.
     LayoutInstallsEarly,
+    /// A new node begins below the edition that the primary remembers for its predecessor.
+    LayoutInheritsEdition,
+    /// The primary learns only from the old secondary itself that it has given the mirror up.
+    LayoutNeedsLeaversWord,
     /// The files of a pre-copy pass for those of a first start.
     LayoutTrustsPrecopy,
     /// A node is told of its new address only at the old one.

@@ -46,6 +46,7 @@ use serde::{Deserialize, Serialize};
 use self::voting::{AskedVote, EarlyParting, Proposal};
 pub use self::voting::{ChangeRefusal, missing_address};
 pub use self::witness::ChangeWitness;
+use self::witness::confirmation;
 use crate::{
     config::{
         cluster::ClusterConfig,
@@ -258,6 +259,8 @@ pub struct Reconfiguration {
     stage: LayoutStage,
     /// The progress of the other members with the newest layout.
     others: BTreeMap<NodeId, LayoutStage>,
+    /// The nodes that have applied the newest layout only after the old secondaries of its moves.
+    successors: BTreeSet<NodeId>,
     restraint: NodeRestraint,
     early_parting: Option<EarlyParting>,
     /// The modules that were stopped for the change, and must be started after it.
@@ -284,6 +287,7 @@ impl Reconfiguration {
                 (None, true) => LayoutStage::Applied,
             },
             others: BTreeMap::new(),
+            successors: BTreeSet::new(),
             restraint,
             early_parting: None,
             stopped: BTreeSet::new(),
@@ -369,6 +373,12 @@ impl Reconfiguration {
         let (id, stage) = (newest.id(), self.stage);
         let message = ReconfigurationMessage::Report { id, stage, layout, wants_reply };
         out.push(ReconfigurationAction::Send { to, message });
+        // Older releases apply a move without waiting, and ignore this vote.
+        let may_have_moved = self.running.id() == id && !newest.0.history.placements.is_empty();
+        if may_have_moved && to != NodeId::WITNESS && self.stage_of(to) < LayoutStage::Applied {
+            let message = ReconfigurationMessage::Vote { id: confirmation(id), objection: None };
+            out.push(ReconfigurationAction::Send { to, message });
+        }
     }
 
     fn report_to_all(&mut self, now: Instant, out: &mut Out<ReconfigurationAction>) {
@@ -401,6 +411,11 @@ impl Reconfiguration {
                 self.asked_to_vote(AskedVote { from, base, layout: *layout }, out);
             }
             ReconfigurationMessage::Propose { .. } => {}
+            ReconfigurationMessage::Vote { id, .. }
+                if is_node && id == confirmation(self.record.newest().id()) =>
+            {
+                self.successors.insert(from);
+            }
             ReconfigurationMessage::Vote { id, objection } => self.voted(from, id, objection, out),
             ReconfigurationMessage::Report { id, stage, layout, wants_reply } => {
                 let newest = self.record.newest().id();
@@ -451,6 +466,7 @@ impl Reconfiguration {
         }
         if id != self.record.newest().id() {
             (self.stage, self.others) = (LayoutStage::Unknown, BTreeMap::new());
+            self.successors.clear();
             self.waiting_for = Some("passing the change on to the other members".to_owned());
         }
         if id != self.record.newest().id() || record.is_settled && record.next.is_none() {

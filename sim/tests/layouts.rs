@@ -66,6 +66,8 @@ fn scenarios_expose_the_other_planted_bugs_in_membership_changes() {
         (Mutant::LayoutAwaitsBrokenNode, "state-disk-fails-during-a-change"),
         (Mutant::LayoutOvertakesLeaver, "old-secondary-misses-the-end-of-a-move"),
         (Mutant::LayoutInstallsEarly, "new-node-waits-for-the-old-pair"),
+        (Mutant::LayoutInheritsEdition, "forced-new-node-reboots"),
+        (Mutant::LayoutNeedsLeaversWord, "primary-returns-to-a-forced-new-node"),
         (Mutant::LayoutKeepsOldData, "failover-after-the-vote"),
         (Mutant::LayoutTrustsSilentWitness, "new-witness-is-unreachable"),
         (Mutant::LayoutTrustsCopiedWitness, "original-of-a-copied-witness-returns"),

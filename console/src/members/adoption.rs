@@ -25,7 +25,7 @@ use havre_core::{
     config::{layout::LayoutId, module::ServiceMode},
     effect::{Command, ModuleCommand, Record},
     ids::{ModuleId, NodeId},
-    reconfiguration::arrival::precopied_record,
+    reconfiguration::arrival::{arrival_record, precopied_record},
     status::State as ModuleState,
 };
 use havre_runtime::{
@@ -280,9 +280,11 @@ async fn install(console: &Console, module: OfferedModule, package: Vec<u8>) -> 
     on_a_thread(move || folders.iter().try_for_each(create)).await?;
     let own = console.client(console.own_name());
     own.stage(&name, id.0, package, StagePurpose::Apply).await?;
-    if is_precopied && is_replicated {
+    if is_replicated {
         let state_dir = console.state_dir().to_owned();
-        let record = Record::Module { module: id, record: precopied_record() };
+        let first = if is_precopied { precopied_record } else { arrival_record };
+        let record = first(console.membership.config().history.id);
+        let record = Record::Module { module: id, record };
         on_a_thread(move || ModuleRecords::open(&state_dir)?.save(&record)).await?;
     }
     own.apply_staged(&name).await?;

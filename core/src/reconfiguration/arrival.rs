@@ -33,10 +33,22 @@ impl ReserveStanding {
     }
 }
 
-/// Returns the record that must be durable before the module is installed. A pre-copy leaves a
-/// mixture of older and newer files, which a plain `prim` would otherwise accept as a first start.
-pub fn precopied_record() -> ModuleRecord {
+/// Returns the record that must be durable before a replicated mirror is installed under `layout`.
+///
+/// The peer still echoes the edition of this node's predecessor, so a lower one would look like a
+/// restored snapshot.
+pub fn arrival_record(layout: LayoutId) -> ModuleRecord {
     let mut record = ModuleRecord::blank();
+    if !mutant::active(Mutant::LayoutInheritsEdition) {
+        record.editions.own = layout.revision << 32;
+    }
+    record
+}
+
+/// The same after a pre-copy. That leaves a mixture of older and newer files, which a plain `prim`
+/// would otherwise accept as a first start.
+pub fn precopied_record(layout: LayoutId) -> ModuleRecord {
+    let mut record = arrival_record(layout);
     if !mutant::active(Mutant::LayoutTrustsPrecopy) {
         record.lineage.copy = CopyState::Inconsistent;
     }

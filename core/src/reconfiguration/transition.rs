@@ -203,7 +203,7 @@ impl Reconfiguration {
     /// mirror has retired its witness, and so has none until this node applies the layout.
     fn is_due_to_stop(&self, it: &AffectedModule<'_>, is_urgent: bool) -> bool {
         let (status, change) = (&it.module.status, self.restraint.witness_change);
-        let is_peer_parted = it.peer().is_none_or(|peer| {
+        let is_peer_parted = self.old_peer(it).is_none_or(|peer| {
             self.stage_of(peer) >= LayoutStage::Parted
                 || !self.reachable(self.record.newest()).contains(&peer)
         });
@@ -254,7 +254,7 @@ impl Reconfiguration {
         }
         // The peer may be dead. Unless forced, it can only rival a primary that replicates nothing.
         affected.retain(|it| !is_urgent || it.is_primary() && !it.is_replicated());
-        let peers = affected.iter().filter_map(AffectedModule::peer);
+        let peers = affected.iter().filter_map(|it| self.old_peer(it));
         let peers: Vec<NodeId> = peers.filter(|it| self.reachable(&newest).contains(it)).collect();
         let leavers = self.leavers(&affected);
         let hides_parting = self.hides_parting(&affected);
@@ -326,10 +326,19 @@ impl Reconfiguration {
         self.reach(now, LayoutStage::Applied, out);
     }
 
+    /// Returns a mirror's present peer, unless the new one confirms that it has left. That peer may
+    /// be off by now, while the new one has been forced.
+    fn old_peer(&self, mirror: &AffectedModule<'_>) -> Option<NodeId> {
+        let has_left = mirror.gets_new_peer
+            && mirror.module.after.config.members.iter().any(|it| self.successors.contains(it))
+            && !mutant::active(Mutant::LayoutNeedsLeaversWord);
+        mirror.peer().filter(|_| !has_left)
+    }
+
     /// Returns the old peer of a mirror that moves, unless the change shuts that peer out.
     fn partner_in_move(&self, mirror: &AffectedModule<'_>) -> Option<NodeId> {
         let stays = |node: &NodeId| self.record.newest().0.shares_member(&self.running.0, *node);
-        mirror.peer().filter(|peer| mirror.is_moved() && stays(peer))
+        self.old_peer(mirror).filter(|peer| mirror.is_moved() && stays(peer))
     }
 
     /// Returns the members that must give a mirror up before this node joins its new peer. After a
@@ -347,7 +356,9 @@ impl Reconfiguration {
         let arrives = |(name, nodes): &(&String, &BTreeSet<NodeId>)| {
             nodes.contains(&self.node)
                 && old.history.placements.get(*name) != Some(nodes)
-                && survey.modules.iter().all(|it| it.before.name != **name)
+                && !survey.modules.iter().any(|it| {
+                    it.before.name == **name && it.before.config.members.contains(&self.node)
+                })
                 // The primary has waited for the old secondary.
                 && nodes.iter().all(|it| self.stage_of(*it) < LayoutStage::Applied)
                 && !mutant::active(Mutant::LayoutInstallsEarly)

@@ -254,9 +254,16 @@ impl Reconfiguration {
         let mut members =
             newest.0.node_ids().chain(newest.0.witness.as_ref().map(|_| NodeId::WITNESS));
         let shuts_out = members.any(|member| !asked.layout.0.shares_member(&newest.0, member));
-        // The primary of a move waits for the old secondary, which must not wait for it in turn.
+        // The nodes of a move wait for the old secondary, which must not wait for them in turn. The
+        // new node knows that one only from the layout that it has applied.
+        let arrives = |(name, nodes): (&String, &BTreeSet<NodeId>)| {
+            let next = asked.layout.0.history.placements.get(name);
+            next.is_some_and(|it| it.contains(&self.node) && !nodes.contains(&self.node))
+                && nodes.iter().all(|it| asked.layout.0.shares_member(&newest.0, *it))
+        };
         let begins_move = (self.affected(survey, &asked.layout))
-            .any(|it| it.begins_move(&newest.0, &asked.layout.0));
+            .any(|it| it.begins_move(&newest.0, &asked.layout.0))
+            || newest.0.history.placements.iter().any(arrives);
         if self.stage < LayoutStage::Applied && (!shuts_out || begins_move) || self.must_switch() {
             return Some("the previous change is not complete on this node yet".to_owned());
         }

@@ -21,8 +21,9 @@ use crate::{
 /// one at least every 10 s, and only to the address in use.
 const SERVICE_MEMORY: Duration = Duration::from_secs(15);
 
-/// Returns the ID of the second vote, with which a witness confirms that it is no copy. Older
-/// releases neither send nor count it. The function is its own inverse.
+/// Returns the ID of the second vote, with which a witness confirms that it is no copy, and a node
+/// that it has waited for the old secondary of a move. Older releases neither send nor count it.
+/// The function is its own inverse.
 pub(super) const fn confirmation(id: LayoutId) -> LayoutId {
     LayoutId { nonce: !id.nonce, ..id }
 }

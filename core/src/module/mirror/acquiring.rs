@@ -54,8 +54,13 @@ impl Mirror {
         by: Actor,
         out: &mut Out<MirrorAction>,
     ) {
+        // An incomplete initial sync has no history that could show that it was forced last. Like
+        // restored data, it therefore succeeds the peer's data without continuing them.
+        let own = &self.runner.record_writer.durable().lineage;
+        let is_incomplete = own.current.is_none() && own.copy == CopyState::Inconsistent;
         let generation = match (self.new_generation(origin), self.search.requested) {
             (generation, RequestedRole::Restored { .. }) => generation.as_restore(),
+            (generation, _) if is_incomplete => generation.as_restore(),
             (generation, _) => generation,
         };
         let forced = origin == Origin::Forced || !self.settings.procedure_options.replicated;

@@ -104,10 +104,7 @@ impl Mirror {
             && summary.lineage.copy == CopyState::Consistent
             && summary.lineage.peer_in_sync;
         // The dirty regions cover every difference only if the copies have a common history.
-        let related = matches!(
-            compare(&self.runner.record_writer.durable().lineage, &summary.lineage),
-            Relation::Same | Relation::LocalNewer
-        ) && summary.lineage.current.is_some();
+        let related = self.runner.record_writer.durable().lineage.continues(&summary.lineage);
         let full = summary.full_resync || self.full_resync || !related || self.must_compare_all();
         let swap = summary.swap_wanted && !matches!(self.mode, MirrorMode::FailingBack { .. });
         // If the peer reports that it has left or is unhealthy, shorten the time for which barriers

@@ -17,7 +17,7 @@ use havre_core::{
     reconfiguration::{
         ChangeRefusal, ChangeWitness, LayoutRecord, NodeSurvey, Reconfiguration,
         ReconfigurationAction, ReconfigurationInput, SurveyedModule,
-        arrival::{ReserveStanding, precopied_record},
+        arrival::{ReserveStanding, arrival_record, precopied_record},
     },
     wire::{message::Message, reconfiguration::ReconfigurationMessage},
 };
@@ -349,13 +349,14 @@ impl DirectEngine<'_> {
             setup.config.members.contains(&it.id) && !it.modules.contains_key(module)
         });
         if let Some((&module, setup)) = reserved.as_ref().map(|it| (&MODULE, it)).or(wanted) {
-            let setup = setup.clone();
+            let (setup, layout) = (setup.clone(), it.running.history.id);
             // A module that was on this node before has left its data, but not its records.
             let disk = &mut self.machines[host.index()].disk;
             disk.remove_files([node::record_name(module), node::checks_name(module)]);
             let mut saved = Box::new(SavedState::default().of(module));
-            if reserved.is_some() {
-                saved.record = precopied_record();
+            if setup.config.rfs.is_some() {
+                let first = if reserved.is_some() { precopied_record } else { arrival_record };
+                saved.record = first(layout);
                 let bytes = serde_json::to_vec(&saved.record).expect("a record is plain data");
                 disk.put_file(node::record_name(module), bytes);
             }
