@@ -210,7 +210,7 @@ fn advise(text: &mut String, module: &ModuleStatus, snapshot: &NodeSnapshot, is_
         module.wait,
         Some(ConfigurationDiffers { .. } | InconsistentCopy | NeverStarted | NotUpToDate)
     );
-    if is_served && is_about_copy && module.lineage.current.is_none() {
+    if is_served && is_about_copy && module.farm.is_none() && module.lineage.current.is_none() {
         return line(text, format_args!("  waits          {AWAITS_RESYNC}"));
     }
     if module.wait == Some(WaitReason::NoQuorum) && module.witness_problem().is_some() {
