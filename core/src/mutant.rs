@@ -221,6 +221,10 @@ mutants! {
     RestoreNeverGivenUp,
     /// A restore lets the peer discard its former data, although they differ from the saved data.
     RestoreDiscardsUnsaved,
+    /// A chosen copy follows a former primary that has booted first.
+    BootOverrulesChoice,
+    /// A node that waits beside a primary with diverged data takes over when that primary reboots.
+    RivalWritesForgotten,
     /// A forced primary that was stopped, as by a restore, no longer wins over its former peer.
     RestoreForgetsChoice,
     /// A restore counts as running for as long as the process of its cancelled job hangs.

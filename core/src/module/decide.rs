@@ -348,6 +348,9 @@ fn beside_primary(view: &RoleFacts<'_>, summary: &MirrorSummary) -> Decision {
             let restore = since(view.lineage, &summary.lineage).find(|it| it.is_restore());
             Follow { generation, quarantine_as: restore.or(is_at_risk.then_some(generation)) }
         }
+        Relation::Diverged | Relation::Unrelated if is_choice_overtaken(view, summary) => {
+            Wait(WaitReason::Diverged)
+        }
         Relation::Diverged | Relation::Unrelated => {
             Follow { generation, quarantine_as: view.lineage.current }
         }
@@ -359,6 +362,24 @@ fn beside_primary(view: &RoleFacts<'_>, summary: &MirrorSummary) -> Decision {
         },
         Relation::BothBlank => Wait(WaitReason::PeerNotReady),
     }
+}
+
+/// Returns whether an administrator has chosen this copy, and the primary has since started by
+/// itself without knowing that. Both have then acknowledged writes that nobody has given up.
+fn is_choice_overtaken(view: &RoleFacts<'_>, primary: &MirrorSummary) -> bool {
+    let own = view.lineage;
+    // A first start chooses between no histories.
+    let is_choice = |it: &Generation| {
+        it.creator == view.node && (it.is_restore() || it.is_forced() && it.number > 1)
+    };
+    let history = own.current.iter().chain(&own.ancestors);
+    view.replicated
+        && view.requested != RequestedRole::Second
+        && matches!(own.copy, CopyState::Consistent | CopyState::Outdated)
+        && !own.peer_in_sync
+        && history.take_while(|it| !primary.lineage.knows(**it)).any(is_choice)
+        && !primary.lineage.current.is_some_and(Generation::is_forced)
+        && !mutant::active(Mutant::BootOverrulesChoice)
 }
 
 /// Returns whether an older copy may hold data that the primary never had. That is possible if the

@@ -1,14 +1,19 @@
 //! The behaviour of a mirror in the state WAIT: it examines the state of both nodes and chooses a
 //! role.
 
-use super::{EVALUATE_PERIOD, Mirror, MirrorAction, MirrorMode, trouble::SLOW_RETRY_PERIOD};
+use super::{
+    EVALUATE_PERIOD, Mirror, MirrorAction, MirrorMode, MirrorRecordPurpose,
+    trouble::SLOW_RETRY_PERIOD,
+};
 use crate::{
     event::Actor,
-    generation::{Relation, compare},
+    generation::{CopyState, Relation, compare},
     machine::Out,
     module::{
         decide::{Decision, RoleFacts, decide},
         procedure::StopGoal,
+        record::RecordChange,
+        runner::ModuleKind,
     },
     mutant::{self, Mutant},
     quorum::policy::PolicyKind,
@@ -118,6 +123,9 @@ impl Mirror {
         match decision {
             Decision::Promote(_) | Decision::Follow { .. } if self.blocked(now, &present) => {}
             Decision::Wait(reason) => {
+                if reason == WaitReason::Diverged {
+                    self.note_rival_writes(out);
+                }
                 // Make a transition only if the reason has changed.
                 if reason != present {
                     // The resync may turn out never to have begun.
@@ -141,6 +149,24 @@ impl Mirror {
             Decision::Follow { generation, quarantine_as } => {
                 self.join(now, generation, quarantine_as, out);
             }
+        }
+    }
+
+    /// Records the copy as outdated if the peer serves diverged data. This node would otherwise
+    /// take over when the peer reboots, and the peer's writes would be quarantined.
+    fn note_rival_writes(&mut self, out: &mut Out<MirrorAction>) {
+        let own = &self.runner.record_writer.durable().lineage;
+        let is_rival = |peer: &MirrorSummary| {
+            peer.open
+                && matches!(compare(own, &peer.lineage), Relation::Diverged | Relation::Unrelated)
+        };
+        if own.copy == CopyState::Consistent
+            && !self.outdated
+            && self.summary().is_some_and(is_rival)
+            && !mutant::active(Mutant::RivalWritesForgotten)
+        {
+            self.outdated = true;
+            self.persist(vec![RecordChange::Outdated], MirrorRecordPurpose::Note, out);
         }
     }
 
