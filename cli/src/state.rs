@@ -36,8 +36,6 @@ Examples:
 /// daemon hangs.
 const ANSWER_LIMIT: Duration = Duration::from_secs(5);
 const AWAITS_RESYNC: &str = "until it can become secondary; see the verdict";
-const DIVERGED_FROM_PRIMARY: &str = "split brain: this copy has writes that the primary lacks; to \
-    keep it, run `stop` there, `prim` here and `start` there; to give it up, run `second` here";
 
 #[derive(Debug, Args)]
 pub(super) struct StateArgs {
@@ -223,8 +221,6 @@ fn advise(text: &mut String, module: &ModuleStatus, snapshot: &NodeSnapshot, is_
     } else if module.wait == Some(WaitReason::NotUpToDate) && has_serving_peer(module) {
         // A node whose state disk hangs cannot revise its reason.
         line(text, format_args!("  waits          {AWAITS_RESYNC}"));
-    } else if module.wait == Some(WaitReason::Diverged) && has_serving_peer(module) {
-        line(text, format_args!("  waits          {DIVERGED_FROM_PRIMARY}"));
     } else if let Some(waits) = waits {
         line(text, format_args!("  waits          {waits}"));
     }

@@ -197,10 +197,8 @@ impl Lineage {
     /// witness, the other copy then holds only writes that the administrator has given up. Without
     /// one, the other node may have served since.
     pub(crate) fn is_chosen_over(&self, other: &Self) -> bool {
-        let was_forced = |one: &Self, other: &Self| {
-            let history = one.current.iter().chain(&one.ancestors);
-            history.take_while(|it| !other.knows(**it)).any(|it| it.origin == Origin::Forced)
-        };
+        let was_forced =
+            |one: &Self, other| one.unknown_to(other).any(|it| it.origin == Origin::Forced);
         compare(self, other) == Relation::Diverged
             && was_forced(self, other)
             && !was_forced(other, self)
@@ -209,10 +207,15 @@ impl Lineage {
 
     /// Returns whether these data result from those of `older` by writes alone.
     pub(crate) fn continues(&self, older: &Self) -> bool {
-        let history = self.current.iter().chain(&self.ancestors);
         older.current.is_some()
             && matches!(compare(self, older), Relation::Same | Relation::LocalNewer)
-            && !history.take_while(|it| Some(**it) != older.current).any(|it| it.is_restore())
+            && !self.unknown_to(older).any(Generation::is_restore)
+    }
+
+    /// Returns the generations since the last one that `other` knows too, with the newest first.
+    pub(crate) fn unknown_to(&self, other: &Self) -> impl Iterator<Item = Generation> {
+        let history = self.current.iter().chain(&self.ancestors).copied();
+        history.take_while(|it| !other.knows(*it))
     }
 
     pub fn knows(&self, generation: Generation) -> bool {

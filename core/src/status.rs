@@ -214,8 +214,9 @@ impl fmt::Display for WaitReason {
                  node",
             ),
             Self::Diverged => f.write_str(
-                "split brain: both nodes were primary separately; run `prim` on the node whose \
-                 data you want to keep",
+                "split brain: both nodes were primary separately; to keep this copy, run `stop` on \
+                 the other node, `prim` here and `start` there; to give it up while the other node \
+                 is primary, run `second` here",
             ),
             Self::ConfigurationDiffers { local, remote } => write!(
                 f,

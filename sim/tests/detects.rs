@@ -57,7 +57,9 @@ pub(crate) const KNOWN: [(Mutant, u64); 28] = [
 
 /// The bugs that random plans do not expose. They appear only if the module has checkers, or if a
 /// particular fault persists. Each bug is listed with a scenario that exposes it.
-const BY_SCENARIO: [(Mutant, &str); 44] = [
+const BY_SCENARIO: [(Mutant, &str); 46] = [
+    (Mutant::BootOverrulesChoice, "quorum/none-keeps-writes-after-a-choice"),
+    (Mutant::OutdatedSettingsBlock, "unattended/equal-copies-have-other-settings"),
     (Mutant::BootOverrulesChoice, "quorum/none-keeps-a-chosen-copy"),
     (Mutant::RivalWritesForgotten, "quorum/none-keeps-a-chosen-copy"),
     (

@@ -6,6 +6,7 @@ use axum::{
     response::{IntoResponse, Response},
     routing::{get, post},
 };
+use havre_core::verdict::DataChoice;
 use maud::{Markup, html};
 
 use super::{procedure::ChosenData, words};
@@ -37,6 +38,7 @@ pub(super) fn routes(table: &mut RouteTable) {
 pub(super) enum WitnessObstacle {
     NotSwitchedOff,
     NoPrimary,
+    Diverged,
     NodeDown(String),
     WitnessDown,
 }
@@ -46,6 +48,7 @@ impl WitnessObstacle {
         match self {
             Self::NotSwitchedOff => words::witness_not_off(l),
             Self::NoPrimary => words::needs_primary(l),
+            Self::Diverged => words::needs_choice(l),
             Self::NodeDown(node) => words::needs_server(l, node),
             Self::WitnessDown => words::needs_witness(l),
         }
@@ -59,6 +62,9 @@ pub(super) fn steps(
 ) -> Result<ChosenData, WitnessObstacle> {
     if !is_switched_off(module) {
         return Err(WitnessObstacle::NotSwitchedOff);
+    }
+    if module.verdict.choice == Some(DataChoice::Diverged) {
+        return Err(WitnessObstacle::Diverged);
     }
     // The node that runs the application has the latest data, so it stays the primary.
     let [primary] = &module.verdict.serving[..] else { return Err(WitnessObstacle::NoPrimary) };

@@ -151,6 +151,11 @@ words! {
         "Le témoin n’est pas désactivé pour cette application."
         "Der Witness ist für diese Anwendung nicht deaktiviert."
         "El testigo no está desactivado para esta aplicación.";
+    needs_choice()
+        "Each server has changes that the other lacks. First choose which data to keep."
+        "Chaque serveur a des modifications que l’autre n’a pas. Choisissez d’abord les données."
+        "Jeder Server hat Änderungen, die dem anderen fehlen. Wählen Sie zuerst die Daten."
+        "Cada servidor tiene cambios que le faltan al otro. Elija primero qué datos conservar.";
     needs_primary()
         "The application must be running on exactly one server."
         "L’application doit être en service sur un seul serveur."

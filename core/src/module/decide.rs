@@ -45,6 +45,8 @@ pub struct RoleFacts<'a> {
     pub replicated: bool,
     /// The quorum policy, which applies when the peer is not responding.
     pub policy: PolicyKind,
+    /// Whether `maxloop_retry` is set, so that the mirror must come back without an administrator.
+    pub retries: bool,
     /// The digest of the local configuration.
     pub signature: u64,
     /// The history of the local copy.
@@ -93,16 +95,27 @@ pub enum Decision {
 }
 
 pub fn decide(view: &RoleFacts<'_>) -> Decision {
-    use Decision::{Promote, Wait};
-    if let Some(summary) = view.heard
-        && summary.signature != view.signature
-        && !has_only_current_copy(view, summary)
-    {
-        return Wait(WaitReason::ConfigurationDiffers {
+    let decision = decide_by_data(view);
+    let Some(summary) = view.heard.filter(|it| it.signature != view.signature) else {
+        return decision;
+    };
+    // Other settings prevent replication, but not a start that leaves the peer's copy outdated.
+    let may_start_alone = view.replicated
+        && (view.requested.is_prim() || view.retries)
+        && !mutant::active(Mutant::OutdatedSettingsBlock);
+    match decision {
+        Decision::Promote(_) if may_start_alone => decision,
+        Decision::Wait(WaitReason::Diverged) => decision,
+        _ if has_only_current_copy(view, summary) => decision,
+        _ => Decision::Wait(WaitReason::ConfigurationDiffers {
             local: view.signature,
             remote: summary.signature,
-        });
+        }),
     }
+}
+
+fn decide_by_data(view: &RoleFacts<'_>) -> Decision {
+    use Decision::{Promote, Wait};
     if view.discovering {
         return Wait(WaitReason::Transition);
     }
@@ -144,6 +157,7 @@ pub fn decide(view: &RoleFacts<'_>) -> Decision {
         PrimaryChoice::Theirs | PrimaryChoice::TheirTurn if view.yielding || summary.started => {
             Wait(WaitReason::PeerNotReady)
         }
+        PrimaryChoice::Theirs if may_choice_be_missed(view, summary) => Wait(WaitReason::Diverged),
         PrimaryChoice::Theirs | PrimaryChoice::TheirTurn => Wait(not_up_to_date(view)),
         PrimaryChoice::Nobody(reason) => Wait(reason),
     }
@@ -345,12 +359,10 @@ fn beside_primary(view: &RoleFacts<'_>, summary: &MirrorSummary) -> Decision {
             let is_at_risk = view.replicated
                 && (may_hold_unreplicated(view.lineage, &summary.lineage)
                     || summary.has_damaged_data());
-            let restore = since(view.lineage, &summary.lineage).find(|it| it.is_restore());
+            let restore = summary.lineage.unknown_to(view.lineage).find(|it| it.is_restore());
             Follow { generation, quarantine_as: restore.or(is_at_risk.then_some(generation)) }
         }
-        Relation::Diverged | Relation::Unrelated if is_choice_overtaken(view, summary) => {
-            Wait(WaitReason::Diverged)
-        }
+        _ if may_choice_be_missed(view, summary) => Wait(WaitReason::Diverged),
         Relation::Diverged | Relation::Unrelated => {
             Follow { generation, quarantine_as: view.lineage.current }
         }
@@ -364,34 +376,32 @@ fn beside_primary(view: &RoleFacts<'_>, summary: &MirrorSummary) -> Decision {
     }
 }
 
-/// Returns whether an administrator has chosen this copy, and the primary has since started by
-/// itself without knowing that. Both have then acknowledged writes that nobody has given up.
-fn is_choice_overtaken(view: &RoleFacts<'_>, primary: &MirrorSummary) -> bool {
-    let own = view.lineage;
+/// Returns whether one of two diverged copies was chosen, and the other node may have started by
+/// itself since, without knowing that. Both then have acknowledged writes that nobody has given up.
+fn may_choice_be_missed(view: &RoleFacts<'_>, peer: &MirrorSummary) -> bool {
+    let (own, other) = (view.lineage, &peer.lineage);
     // A first start chooses between no histories.
-    let is_choice = |it: &Generation| {
-        it.creator == view.node && (it.is_restore() || it.is_forced() && it.number > 1)
+    let was_chosen = |copy: &Lineage, rival: &Lineage, node: NodeId| {
+        let is_choice = |it: Generation| it.is_restore() || it.is_forced() && it.number > 1;
+        copy.unknown_to(rival).any(|it| it.creator == node && is_choice(it))
     };
-    let history = own.current.iter().chain(&own.ancestors);
+    // The first generation without the peer precedes the choice, and each start adds one. A witness
+    // would have refused a start after the choice.
+    let has_restarted = view.policy != PolicyKind::Lease && own.unknown_to(other).count() > 1;
     view.replicated
+        && matches!(compare(own, other), Relation::Diverged | Relation::Unrelated)
         && view.requested != RequestedRole::Second
         && matches!(own.copy, CopyState::Consistent | CopyState::Outdated)
         && !own.peer_in_sync
-        && history.take_while(|it| !primary.lineage.knows(**it)).any(is_choice)
-        && !primary.lineage.current.is_some_and(Generation::is_forced)
+        && !other.current.is_some_and(Generation::is_forced)
+        && (was_chosen(own, other, view.node) || has_restarted && was_chosen(other, own, view.peer))
         && !mutant::active(Mutant::BootOverrulesChoice)
 }
 
 /// Returns whether an older copy may hold data that the primary never had. That is possible if the
 /// copy was never synchronised, or if an administrator has forced a primary since the last sync.
 fn may_hold_unreplicated(own: &Lineage, primary: &Lineage) -> bool {
-    own.current.is_none() || since(own, primary).any(|it| it.origin == Origin::Forced)
-}
-
-/// Returns the primary's generations that are newer than the own copy.
-fn since(own: &Lineage, primary: &Lineage) -> impl Iterator<Item = Generation> {
-    let history = primary.current.iter().chain(&primary.ancestors).copied();
-    history.take_while(|generation| Some(*generation) != own.current)
+    own.current.is_none() || primary.unknown_to(own).any(|it| it.origin == Origin::Forced)
 }
 
 fn not_up_to_date(view: &RoleFacts<'_>) -> WaitReason {

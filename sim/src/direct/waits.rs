@@ -89,18 +89,21 @@ impl DirectEngine<'_> {
             && self.can_start(host)
     }
 
-    /// Returns whether the nodes' settings differ, and this node does not have the only current
-    /// copy. The simulator cannot judge that wait, because it does not pass settings on.
+    /// Returns whether the nodes' settings differ, and this node does not have a current copy. The
+    /// simulator cannot judge that wait, because it does not pass settings on.
     pub(super) fn awaits_settings(&self, host: HostId) -> bool {
         let [one, other] = HostId::DATA.map(|it| self.machines[it.index()].may_run_outsider_config);
-        let is_ahead = |(own, peer): (ModuleRecord, ModuleRecord)| {
+        let is_current = |(own, peer): (ModuleRecord, ModuleRecord)| {
             own.lineage.copy == CopyState::Consistent
-                && compare(&own.lineage, &peer.lineage) == Relation::LocalNewer
+                && matches!(
+                    compare(&own.lineage, &peer.lineage),
+                    Relation::LocalNewer | Relation::Same
+                )
         };
-        // A further module has no data, so neither node is ahead with it.
+        // A further module has no data, so it needs equal settings.
         one != other
             && (self.has_dependency()
-                || !self.record(host).zip(self.record(host.other())).is_some_and(is_ahead))
+                || !self.record(host).zip(self.record(host.other())).is_some_and(is_current))
     }
 
     /// Returns whether the application runs only beside a further module.

@@ -46,11 +46,15 @@ pub(crate) async fn fetch_newer_settings(console: Arc<Console>) {
     }
 }
 
-/// A witness that was disabled as a last resort must not become disabled on both nodes.
+/// A witness that was disabled as a last resort must not become disabled on both nodes. A mirror
+/// without replication gets no primary while the settings differ, so its waiting peer counts too.
 fn is_kept_apart(own: &ModuleStatus, primary: &ModuleStatus) -> bool {
     let arbiter = |status: &ModuleStatus| status.safeguards.as_ref().map(|it| it.arbiter);
-    matches!(own.wait, Some(WaitReason::ConfigurationDiffers { .. }))
-        && (primary.state, primary.phase) == (State::Alone, Phase::Ready)
+    let differs =
+        |it: &ModuleStatus| matches!(it.wait, Some(WaitReason::ConfigurationDiffers { .. }));
+    let is_deadlock = differs(primary) && own.safeguards.as_ref().is_some_and(|it| !it.replicated);
+    differs(own)
+        && ((primary.state, primary.phase) == (State::Alone, Phase::Ready) || is_deadlock)
         && arbiter(own) == arbiter(primary)
 }
 

@@ -97,7 +97,8 @@ impl Mirror {
     /// takes the application back if the peer dies before it has written alone. To know that, it
     /// must [rejoin](super::rejoining) or ask the witness.
     fn may_lend(&self, claim: &Claim) -> bool {
-        let Some(peer) = self.summary().and_then(|it| it.fitness) else { return false };
+        let alike = self.summary().filter(|it| it.signature == self.settings.signature);
+        let Some(peer) = alike.and_then(|it| it.fitness) else { return false };
         let replicated = self.settings.procedure_options.replicated;
         let is_useful = match self.yields() {
             true => self.reach.witness || replicated && !self.hands_back,
@@ -129,9 +130,8 @@ impl Mirror {
             return ClaimDecision::RefusedLineage;
         };
         let local = &self.lineage();
-        let is_behind = self.settings.procedure_options.replicated
-            && compare(local, &summary.lineage) == Relation::RemoteNewer;
-        let has_no_say = is_behind
+        // A consent leaves a replicated copy outdated, which is safe under any settings.
+        let has_no_say = self.settings.procedure_options.replicated
             || self.heartbeat_summary(false).is_out_of_service()
                 && !mutant::active(Mutant::LayoutAwaitsBrokenNode);
         if summary.signature != self.settings.signature && !has_no_say {

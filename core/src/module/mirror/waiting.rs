@@ -61,6 +61,7 @@ impl Mirror {
             peer: self.settings.peer,
             replicated: self.settings.procedure_options.replicated,
             policy: self.settings.policy,
+            retries: self.settings.retries,
             signature: self.compared_signature(),
             lineage: &lineage,
             recorded: &record.lineage,
