@@ -11,7 +11,10 @@ use havre_core::{
     effect::ModuleCommand,
     status::{ModuleStatus, Phase, State, WaitReason},
 };
-use havre_runtime::api::{distribution::PackageDistribution, routes::Caller};
+use havre_runtime::{
+    api::{distribution::PackageDistribution, routes::Caller},
+    packages::KEPT,
+};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{LIST, OfferedModules, offered_by};
@@ -46,16 +49,21 @@ pub(crate) async fn fetch_newer_settings(console: Arc<Console>) {
     }
 }
 
-/// A witness that was disabled as a last resort must not become disabled on both nodes. A mirror
-/// without replication gets no primary while the settings differ, so its waiting peer counts too.
+/// A witness that was disabled as a last resort must not become disabled on both nodes.
 fn is_kept_apart(own: &ModuleStatus, primary: &ModuleStatus) -> bool {
     let arbiter = |status: &ModuleStatus| status.safeguards.as_ref().map(|it| it.arbiter);
-    let differs =
-        |it: &ModuleStatus| matches!(it.wait, Some(WaitReason::ConfigurationDiffers { .. }));
-    let is_deadlock = differs(primary) && own.safeguards.as_ref().is_some_and(|it| !it.replicated);
-    differs(own)
-        && ((primary.state, primary.phase) == (State::Alone, Phase::Ready) || is_deadlock)
+    matches!(own.wait, Some(WaitReason::ConfigurationDiffers { .. }))
+        && (primary.state, primary.phase) == (State::Alone, Phase::Ready)
         && arbiter(own) == arbiter(primary)
+}
+
+/// Compares the signatures that two nodes have had, each with the active one first. After a return
+/// to earlier settings, each has replaced the other, and the newer history continues the older.
+fn is_newer(one: &[u64], other: &[u64]) -> bool {
+    let has_replaced = |one: &[u64], other: &[u64]| one[1..].contains(&other[0]);
+    let continues = |one: &[u64], other: &[u64]| one[1..].iter().eq(other.iter().take(KEPT));
+    has_replaced(one, other)
+        && (!has_replaced(other, one) || continues(one, other) && !continues(other, one))
 }
 
 async fn fetch(
@@ -68,12 +76,12 @@ async fn fetch(
     let nodes = [console.own_name(), primary]
         .map(|node| (node.to_owned(), console.client(node).on_behalf(&caller.0)));
     let (here, there) = (offered_by(&nodes[0].1).await?, offered_by(&nodes[1].1).await?);
-    let has_replaced = |offered: &OfferedModules, signature| {
-        offered.modules.iter().any(|it| it.name == *module && it.earlier.contains(&signature))
+    let history = |offered: &OfferedModules, active| {
+        let earlier = offered.modules.iter().filter(|it| it.name == *module);
+        Vec::from_iter([active].into_iter().chain(earlier.flat_map(|it| it.earlier.clone())))
     };
     if here.layout != there.layout
-        || !has_replaced(&there, own.signature)
-        || has_replaced(&here, signature)
+        || !is_newer(&history(&there, signature), &history(&here, own.signature))
     {
         return Ok(());
     }
@@ -111,4 +119,19 @@ async fn apply(both: PackageDistribution<'_>) -> Result<()> {
     let applied = timeout(STOP_LIMIT, applied).await.context("the module does not stop");
     own.give(module, ModuleCommand::Start, None).await?;
     applied?.map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_newer;
+
+    #[test]
+    fn settings_are_newer_also_if_they_return_to_earlier_ones() {
+        let pairs: [[&[u64]; 2]; 3] =
+            [[&[2, 1], &[1]], [&[1, 2, 1], &[2, 1]], [&[1, 2, 1, 7], &[2, 1, 7, 8]]];
+        for [newer, older] in pairs {
+            assert!(is_newer(newer, older) && !is_newer(older, newer), "{newer:?}");
+        }
+        assert!(!is_newer(&[2, 1], &[3, 1]));
+    }
 }
