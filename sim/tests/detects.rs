@@ -57,7 +57,8 @@ pub(crate) const KNOWN: [(Mutant, u64); 28] = [
 
 /// The bugs that random plans do not expose. They appear only if the module has checkers, or if a
 /// particular fault persists. Each bug is listed with a scenario that exposes it.
-const BY_SCENARIO: [(Mutant, &str); 46] = [
+const BY_SCENARIO: [(Mutant, &str); 47] = [
+    (Mutant::OutdatedSettingsBlock, "unattended/mirror-without-data-has-other-settings"),
     (Mutant::BootOverrulesChoice, "quorum/none-keeps-writes-after-a-choice"),
     (Mutant::OutdatedSettingsBlock, "unattended/equal-copies-have-other-settings"),
     (Mutant::BootOverrulesChoice, "quorum/none-keeps-a-chosen-copy"),

@@ -99,10 +99,11 @@ pub fn decide(view: &RoleFacts<'_>) -> Decision {
     let Some(summary) = view.heard.filter(|it| it.signature != view.signature) else {
         return decision;
     };
-    // Other settings prevent replication, but not a start that leaves the peer's copy outdated.
-    let may_start_alone = view.replicated
-        && (view.requested.is_prim() || view.retries)
-        && !mutant::active(Mutant::OutdatedSettingsBlock);
+    // Other settings prevent a pair, but not a start. They may name directories that only the last
+    // primary has, so its peer does not start by itself while an administrator keeps it stopped.
+    let is_due = view.retries && (view.was_primary || summary.started);
+    let may_start_alone =
+        (view.requested.is_prim() || is_due) && !mutant::active(Mutant::OutdatedSettingsBlock);
     match decision {
         Decision::Promote(_) if may_start_alone => decision,
         Decision::Wait(WaitReason::Diverged) => decision,

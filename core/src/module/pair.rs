@@ -26,7 +26,7 @@ use crate::{
     rng::Rng,
     status::{ModuleStatus, Phase, State},
     time::Instant,
-    wire::message::{Message, MirrorSummary},
+    wire::message::{ClaimDecision, Message, MirrorSummary},
 };
 
 /// The maximum number of outputs that one input may cause. Exceeding it indicates a bug in Havre.
@@ -433,6 +433,11 @@ impl Machine for MirrorModule {
             ModuleInput::Started => self.send_to_mirror(now, mirror::MirrorInput::Started),
             ModuleInput::Claimed(claim) => {
                 self.send_to_mirror(now, mirror::MirrorInput::Claimed(claim))
+            }
+            ModuleInput::ClaimAnswered { verdict: ClaimDecision::Granted, .. }
+                if self.mirror.distrusts_consent() =>
+            {
+                Vec::new()
             }
             ModuleInput::ClaimAnswered { nonce, verdict } => {
                 self.send_to_quorum(now, quorum::QuorumInput::ClaimAnswered { nonce, verdict })

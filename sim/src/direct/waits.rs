@@ -100,7 +100,7 @@ impl DirectEngine<'_> {
                     Relation::LocalNewer | Relation::Same
                 )
         };
-        // A further module has no data, so it needs equal settings.
+        // Mirrors that depend on each other can meet on one node only with equal settings.
         one != other
             && (self.has_dependency()
                 || !self.record(host).zip(self.record(host.other())).is_some_and(is_current))

@@ -110,6 +110,22 @@ impl Mirror {
         is_useful && claim.promote && !claim.forced && !mutant::active(Mutant::RoleNotLent)
     }
 
+    /// Returns whether the peer's consent is of no use, so that the witness must grant the lease.
+    /// Without a copy that becomes outdated, it is only a promise, of a length unknown here.
+    pub fn distrusts_consent(&self) -> bool {
+        !self.settings.procedure_options.replicated
+            && !self.has_no_witness()
+            && self.summary().is_some_and(|it| {
+                it.signature != self.settings.signature && !it.is_out_of_service()
+            })
+    }
+
+    /// Returns whether this node withholds its promise not to take over, for the same reason.
+    pub(super) fn withholds_backing(&self) -> bool {
+        !self.settings.procedure_options.replicated
+            && matches!(self.mode, MirrorMode::Waiting(WaitReason::ConfigurationDiffers { .. }))
+    }
+
     fn judge(&self, claim: &Claim) -> ClaimDecision {
         if self.serving() {
             return ClaimDecision::RefusedServing;
@@ -130,11 +146,10 @@ impl Mirror {
             return ClaimDecision::RefusedLineage;
         };
         let local = &self.lineage();
-        // A consent leaves a replicated copy outdated, which is safe under any settings.
-        let has_no_say = self.settings.procedure_options.replicated
-            || self.heartbeat_summary(false).is_out_of_service()
-                && !mutant::active(Mutant::LayoutAwaitsBrokenNode);
-        if summary.signature != self.settings.signature && !has_no_say {
+        if summary.signature != self.settings.signature
+            && self.heartbeat_summary(false).is_out_of_service()
+            && mutant::active(Mutant::LayoutAwaitsBrokenNode)
+        {
             return ClaimDecision::RefusedConfiguration;
         }
         let behind =
