@@ -191,6 +191,7 @@ fn summary() -> impl Strategy<Value = MirrorSummary> {
                 reaches_witness: b[2],
                 witness: None,
                 clients: Default::default(),
+                promise_ms: if b[4] { 60 } else { 10_000 },
             }),
         }
     })

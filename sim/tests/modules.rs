@@ -19,6 +19,7 @@ use havre_core::{
 };
 use havre_sim::{
     direct::MODULE,
+    expect::Property,
     net::HostId,
     plan::{ClusterSetup, Policy},
 };
@@ -451,5 +452,28 @@ fn a_dependency_is_tried_again_on_the_only_node_where_its_dependent_can_run() {
          order = 'a', do = 'stop'
          hold = 'b idle', for = '4min'
          expect = 'b runs', within = '100s'",
+    );
+}
+
+#[test]
+fn a_primary_relies_on_a_peer_with_other_settings_only_for_as_long_as_that_peer_promises() {
+    let setup = ClusterSetup { replicated: false, ..mirror(Policy::Lease) };
+    let mut w = TestCluster::judged(setup, &[Property::OnePrimary, Property::OneAddress]);
+    for (host, pulse_ms) in [(A, 2_000), (B, 200)] {
+        let mut setup = w.setup(host);
+        set_times(&mut setup.config, pulse_ms);
+        setup.signature += pulse_ms;
+        w.ask(host, Command::Remove { module: MODULE });
+        w.install(host, MODULE, setup);
+    }
+    w.play(
+        r#"
+        after = "10s", order = "a", do = "prim"
+        expect = "a ALONE Ready", within = "20s"
+        order = "b", do = "start"
+        after = "5s", cut = "a | w"
+        after = "20s", cut = "a | b"
+        expect = "b ALONE Ready, a idle", within = "30s"
+        "#,
     );
 }

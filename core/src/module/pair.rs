@@ -387,7 +387,8 @@ impl MirrorModule {
         }
         echo.inspect(|it| self.mirror.note_echo(it.sent));
         if let Some(echo) = echo.filter(|_| summary.backing) {
-            let steps = self.send_to_quorum(now, quorum::QuorumInput::Backed(echo.sent));
+            let sent = echo.sent.before(self.mirror.shortfall_of(&summary));
+            let steps = self.send_to_quorum(now, quorum::QuorumInput::Backed(sent));
             self.route(now, steps, out);
         }
         let steps = self.send_to_mirror(now, mirror::MirrorInput::Summary(summary));

@@ -300,6 +300,9 @@ pub struct ServingFitness {
     pub reaches_witness: bool,
     pub clients: ClientReach,
     pub witness: Option<WitnessSighting>,
+    /// How long the sender's promises last, in milliseconds. Other settings may give it another
+    /// lease length.
+    pub promise_ms: u16,
 }
 
 /// What a node expects of a start of the application on itself.

@@ -5,6 +5,8 @@
 //! node with a broken state disk in a cluster without a witness. A node whose copy is current
 //! first only *lends* the role of primary, which is no consent to the generation.
 
+use std::time::Duration;
+
 use super::{FollowingProgress, Mirror, MirrorAction, MirrorMode, MirrorRecordPurpose};
 use crate::{
     generation::{CopyState, Relation, compare},
@@ -16,10 +18,11 @@ use crate::{
     },
     mutant::{self, Mutant},
     quorum,
+    quorum::policy::lease_length,
     status::{StateReason, StorageTarget, WaitReason},
     storage::StorageHealth,
     time::Instant,
-    wire::message::{Claim, ClaimDecision},
+    wire::message::{Claim, ClaimDecision, MirrorSummary},
 };
 
 impl Mirror {
@@ -110,20 +113,23 @@ impl Mirror {
         is_useful && claim.promote && !claim.forced && !mutant::active(Mutant::RoleNotLent)
     }
 
-    /// Returns whether the peer's consent is of no use, so that the witness must grant the lease.
-    /// Without a copy that becomes outdated, it is only a promise, of a length unknown here.
+    pub(super) fn promise_ms(&self) -> u16 {
+        u16::try_from(lease_length(self.settings.timeout).as_millis()).unwrap_or(u16::MAX)
+    }
+
+    /// Returns by how much the peer's promises are shorter than this node's lease.
+    pub fn shortfall_of(&self, peer: &MirrorSummary) -> Duration {
+        let own = self.promise_ms();
+        let theirs = peer.fitness.map_or(own, |it| it.promise_ms);
+        Duration::from_millis(own.saturating_sub(theirs).into())
+    }
+
+    /// Returns whether the peer's consent is too short, so that the witness must grant the lease.
+    /// Without a copy that becomes outdated, a consent is only a promise.
     pub fn distrusts_consent(&self) -> bool {
         !self.settings.procedure_options.replicated
             && !self.has_no_witness()
-            && self.summary().is_some_and(|it| {
-                it.signature != self.settings.signature && !it.is_out_of_service()
-            })
-    }
-
-    /// Returns whether this node withholds its promise not to take over, for the same reason.
-    pub(super) fn withholds_backing(&self) -> bool {
-        !self.settings.procedure_options.replicated
-            && matches!(self.mode, MirrorMode::Waiting(WaitReason::ConfigurationDiffers { .. }))
+            && self.summary().is_some_and(|it| !self.shortfall_of(it).is_zero())
     }
 
     fn judge(&self, claim: &Claim) -> ClaimDecision {

@@ -206,6 +206,7 @@ impl Mirror {
             reaches_witness: self.reach.witness,
             witness: self.reach.sighting,
             clients: self.clients.own,
+            promise_ms: self.promise_ms(),
         }
     }
 

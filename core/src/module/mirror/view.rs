@@ -103,7 +103,7 @@ impl Mirror {
             state,
             phase,
             serving,
-            backing: !serving && !wanting && !self.withholds_backing(),
+            backing: !serving && !wanting,
             open: self.is_open(),
             started: self.mode != MirrorMode::Stopped && !self.kept_waiting(),
             wanting,

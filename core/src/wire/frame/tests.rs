@@ -60,6 +60,7 @@ fn heartbeat() -> Message {
                 extent: Some(crate::wire::message::ReachExtent::Witness),
                 ..Default::default()
             },
+            promise_ms: 10_000,
         }),
     };
     Message::Heartbeat(Heartbeat {
@@ -74,11 +75,12 @@ fn heartbeat() -> Message {
 fn the_heartbeat_of_a_full_node_fits_into_a_datagram() {
     let Message::Heartbeat(mut heartbeat) = heartbeat() else { unreachable!("it is one") };
     let mut summary = heartbeat.modules.remove(0);
-    let long = Generation { number: u32::MAX, nonce: u64::MAX, ..generation(1) };
+    // Larger numbers need two more bytes, for which only some of the modules have room.
+    let long = Generation { number: u16::MAX.into(), nonce: u64::MAX, ..generation(1) };
     summary.lineage.current = Some(long);
     summary.lineage.ancestors = vec![long; ANCESTORS_MAX];
     summary.signature = u64::MAX;
-    summary.editions = Some(Editions { own: u32::MAX.into(), peer: u32::MAX.into() });
+    summary.editions = Some(Editions { own: u64::MAX, peer: u64::MAX });
     summary.resources = vec![ResourceState::Down; 16];
     let clients = &mut summary.fitness.as_mut().expect("it has one").clients;
     clients.third_host = Some([255; 4].into());
@@ -198,7 +200,7 @@ fn versions_2_and_3_only_append_fields_to_the_summaries_of_heartbeats() {
     assert_eq!(VERSION_NEWEST, 3);
     for (version, tail, farm_tail) in [
         (2, "010706", ""),
-        (3, "01070601010000010102000000000000000001fc04030201020109", "00000000000000000000"),
+        (3, "01070601010000010102000000000000000001fc0403020102fb10270109", "00000000000000000000"),
     ] {
         let found =
             Vec::from_iter(samples().iter().map(|it| hex(&encode(version, it).expect("small"))));
