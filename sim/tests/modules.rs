@@ -455,13 +455,15 @@ fn a_dependency_is_tried_again_on_the_only_node_where_its_dependent_can_run() {
     );
 }
 
-#[test]
-fn a_primary_relies_on_a_peer_with_other_settings_only_for_as_long_as_that_peer_promises() {
+/// Returns a mirror without data that runs on `a`, whose timeout is ten times that of `b`.
+fn with_unequal_leases() -> TestCluster {
     let setup = ClusterSetup { replicated: false, ..mirror(Policy::Lease) };
     let mut w = TestCluster::judged(setup, &[Property::OnePrimary, Property::OneAddress]);
     for (host, pulse_ms) in [(A, 2_000), (B, 200)] {
         let mut setup = w.setup(host);
         set_times(&mut setup.config, pulse_ms);
+        setup.config.heart.heartbeats[0].timing.pulse = Duration::from_millis(200);
+        setup.config.service.maxloop_retry = Some(Duration::from_secs(5));
         setup.signature += pulse_ms;
         w.ask(host, Command::Remove { module: MODULE });
         w.install(host, MODULE, setup);
@@ -471,9 +473,31 @@ fn a_primary_relies_on_a_peer_with_other_settings_only_for_as_long_as_that_peer_
         after = "10s", order = "a", do = "prim"
         expect = "a ALONE Ready", within = "20s"
         order = "b", do = "start"
+        "#,
+    );
+    w
+}
+
+#[test]
+fn a_primary_relies_on_a_peer_with_other_settings_only_for_as_long_as_that_peer_promises() {
+    with_unequal_leases().play(
+        r#"
         after = "5s", cut = "a | w"
         after = "20s", cut = "a | b"
         expect = "b ALONE Ready, a idle", within = "30s"
+        "#,
+    );
+}
+
+#[test]
+fn the_node_with_the_shorter_lease_runs_the_application_without_the_witness() {
+    with_unequal_leases().play(
+        r#"
+        after = "5s", power_cut = "w"
+        after = "15s", cut = "a | b"
+        after = "5s", heal = "all"
+        expect = "b ALONE Ready", within = "60s"
+        hold = "b ALONE Ready", for = "30s"
         "#,
     );
 }

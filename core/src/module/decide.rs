@@ -4,6 +4,8 @@
 //! The decision compares the lineages of the two copies of the data. A lineage is the history of a
 //! copy, as a list of generations (see [`crate::generation`]).
 
+use std::cmp::Ordering;
+
 use crate::{
     generation::{CopyState, Generation, Lineage, Origin, Relation, compare},
     ids::NodeId,
@@ -47,6 +49,8 @@ pub struct RoleFacts<'a> {
     pub policy: PolicyKind,
     /// Whether `maxloop_retry` is set, so that the mirror must come back without an administrator.
     pub retries: bool,
+    /// The length of this node's lease and of its promises, in milliseconds.
+    pub promise_ms: u16,
     /// The digest of the local configuration.
     pub signature: u64,
     /// The history of the local copy.
@@ -198,7 +202,13 @@ enum PrimaryChoice {
 
 fn choose_primary(view: &RoleFacts<'_>, summary: &MirrorSummary) -> PrimaryChoice {
     if !view.replicated {
-        return by_rank(view, summary);
+        // Only the node with the shorter lease can run on its peer's promises without the witness.
+        let rival = summary.fitness.filter(|_| summary.started && view.policy == PolicyKind::Lease);
+        return match rival.map(|it| view.promise_ms.cmp(&it.promise_ms)) {
+            Some(Ordering::Less) => PrimaryChoice::Mine,
+            Some(Ordering::Greater) => PrimaryChoice::TheirTurn,
+            Some(Ordering::Equal) | None => by_rank(view, summary),
+        };
     }
     let mine = usable(view.lineage);
     let theirs = usable(&summary.lineage);

@@ -62,6 +62,7 @@ impl Mirror {
             replicated: self.settings.procedure_options.replicated,
             policy: self.settings.policy,
             retries: self.settings.retries,
+            promise_ms: self.promise_ms(),
             signature: self.compared_signature(),
             lineage: &lineage,
             recorded: &record.lineage,
