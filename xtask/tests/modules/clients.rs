@@ -109,6 +109,7 @@ fn postgresql_takes_the_last_primarys_client_rules() {
 }
 
 #[test]
+#[ignore = "soak: a variant of client rules that follow"]
 fn a_list_in_a_folder_of_roots_follows() {
     let pair = ClientPair::postgresql();
     let name =
@@ -182,6 +183,7 @@ fn postgresql_serves_tls_that_was_switched_on_on_the_other_node() {
 }
 
 #[test]
+#[ignore = "soak: a variant of TLS that follows"]
 fn a_node_keeps_its_own_certificate_until_the_other_one_has_a_newer_edit() {
     for (name_on_b, at_last) in [("db", "on renewed"), ("other", "on b")] {
         let pair = ClientPair::postgresql();

@@ -134,6 +134,7 @@ fn postgresql_stays_durable_when_its_connections_are_used_up() {
 }
 
 #[test]
+#[ignore = "soak: a variant of the checker's account"]
 fn postgresql_restarts_only_once_if_no_superuser_may_log_in() {
     let steps = r#"ask -c 'create role app login' -c 'alter database shop owner to app' \
             -c 'alter role postgres nologin'
@@ -146,6 +147,7 @@ fn postgresql_restarts_only_once_if_no_superuser_may_log_in() {
 }
 
 #[test]
+#[ignore = "soak: a variant of the checker's account"]
 fn mariadb_gets_an_account_beside_the_sites_init_file_and_restarts_only_once() {
     let steps = r#""$BIN/start_prim"; PASSWORD= ask "set password = password('secret')"
         check; check || note restart
@@ -181,6 +183,7 @@ fn redis_stays_durable_when_its_default_user_is_switched_off() {
 }
 
 #[test]
+#[ignore = "soak: variants of a torn log"]
 fn redis_starts_after_a_torn_write_but_damage_before_other_commands_stays() {
     let steps = r#"echo "$admin" >>etc/redis.conf; "$BIN/start_prim"; ask set file kept; check
         set='*3\r\n$3\r\nset\r\n$1\r\nk\r\n$4\r\n' multi='*1\r\n$5\r\nMULTI\r\n'
@@ -280,6 +283,7 @@ fn redis_refuses_a_log_that_has_lost_its_end_until_the_writes_are_given_up() {
 }
 
 #[test]
+#[ignore = "soak: a variant of a shortened log"]
 fn redis_starts_on_a_shorter_log_that_was_restored_or_whose_loss_is_accepted() {
     let steps = r#"fill 10 19; cp -a data/appendonlydir backup
         restore() { rm -r data/appendonlydir; cp -a backup data/appendonlydir; }
@@ -396,6 +400,7 @@ fn postgresql_writes_nothing_if_its_port_is_taken_for_the_virtual_ip() {
 }
 
 #[test]
+#[ignore = "soak: a variant of a taken port"]
 fn mariadb_writes_nothing_if_its_port_is_taken_at_an_address_that_it_needs() {
     havre_harness::need::programs(&["socat"]);
     let steps = r#"port=3306; "$BIN/start_prim"; start_beside TCP4,bind=0.0.0.0

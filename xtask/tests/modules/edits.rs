@@ -149,6 +149,7 @@ fn postgresql_is_not_waited_for_while_it_cannot_read_its_settings() {
 }
 
 #[test]
+#[ignore = "soak: a variant of an edit that follows"]
 fn redis_takes_edits_but_neither_a_reset_nor_an_address() {
     run(
         "redis",
@@ -554,6 +555,7 @@ fn redis_serves_as_the_primary_did_if_only_this_node_names_something_unusable() 
 }
 
 #[test]
+#[ignore = "soak: a variant of users that follow"]
 fn the_users_of_a_new_acl_file_follow_and_outlast_a_wrong_edit() {
     for (file, named) in [("etc/acl", "$TOP/etc/acl"), ("data/acl", "acl")] {
         let steps = format!(
