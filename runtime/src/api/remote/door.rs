@@ -7,9 +7,14 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
 };
 
-use axum::{Extension, Router};
+use axum::Router;
 use havre_core::{ids::NodeId, time::Instant};
-use hyper::server::conn::http1;
+use hyper::{
+    Request,
+    body::Incoming,
+    server::conn::http1,
+    service::{Service, service_fn},
+};
 use hyper_util::{
     rt::{TokioIo, TokioTimer},
     service::TowerToHyperService,
@@ -166,10 +171,14 @@ impl ListenerState {
         stage.send_replace(ConnectionStage::Known);
         let Ok(_slot) = self.request_slots.acquire().await else { return };
         let caller = Caller(format!("root@{}", self.security.name_in_words(node)));
-        let router = self.router.clone().layer(Extension(caller));
+        let router = TowerToHyperService::new(self.router.clone());
+        // A layer for the caller would rebuild every route for each connection.
+        let service = service_fn(move |mut request: Request<Incoming>| {
+            request.extensions_mut().insert(caller.clone());
+            router.call(request)
+        });
         let mut builder = http1::Builder::new();
         builder.keep_alive(false).timer(TokioTimer::new()).header_read_timeout(HANDSHAKE_TIMEOUT);
-        let service = TowerToHyperService::new(router);
         let serving = builder.serve_connection(TokioIo::new(stream), service);
         // A client's error affects only that client's connection.
         let _ = timeout(ANSWER_TIMEOUT + SCRIPTS_LIMIT, serving).await;

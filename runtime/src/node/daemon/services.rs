@@ -122,8 +122,10 @@ fn serve_api<P: Platform>(
                 None => std::future::pending().await,
             }
         };
+        // Given a plain router, axum would rebuild every route for each connection.
+        let for_commands = routes::routes(api.clone()).into_make_service();
         tokio::select! {
-            served = axum::serve(listener, routes::routes(api.clone())) => {
+            served = axum::serve(listener, for_commands) => {
                 if let Err(error) = served {
                     error!(%error, "the API server has stopped");
                 }
