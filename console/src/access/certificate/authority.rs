@@ -7,7 +7,10 @@
 
 use std::{cmp::Reverse, collections::BTreeSet, net::IpAddr, time::Duration};
 
-use havre_runtime::network::cluster::{ClusterMembership, authority::year_of};
+use havre_runtime::network::cluster::{
+    ClusterMembership,
+    authority::{generate_key, year_of},
+};
 use rcgen::{
     BasicConstraints, CertificateParams, CidrSubnet, DnType, ExtendedKeyUsagePurpose,
     GeneralSubtree, IsCa, Issuer, KeyPair, KeyUsagePurpose, NameConstraints, date_time_ymd,
@@ -43,7 +46,7 @@ pub(crate) struct ConsoleCa {
 
 impl ConsoleCa {
     pub(super) fn create(hosts: BTreeSet<String>, now_ms: u64) -> Result<Self, AccessError> {
-        Self::with_key(&KeyPair::generate()?, hosts, now_ms)
+        Self::with_key(&generate_key()?, hosts, now_ms)
     }
 
     /// Returns the same CA with further hosts allowed. Use this only for a CA that no browser has
@@ -89,7 +92,7 @@ impl ConsoleCa {
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         params.use_authority_key_identifier_extension = true;
         let issuer = Issuer::new(Self::params(&self.name), KeyPair::from_pem(&self.files.key)?);
-        let key = KeyPair::generate()?;
+        let key = generate_key()?;
         let chain = params.signed_by(&key, &issuer)?.pem();
         Ok(CertificateFiles { chain, key: key.serialize_pem() })
     }

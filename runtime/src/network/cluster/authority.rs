@@ -8,7 +8,7 @@ use data_encoding::HEXLOWER_PERMISSIVE;
 use havre_core::ids::ClusterId;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
-    Issuer, KeyPair, KeyUsagePurpose, date_time_ymd,
+    Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, date_time_ymd,
 };
 use thiserror::Error;
 
@@ -43,13 +43,22 @@ pub struct NodeCertificate {
     pub key_pem: Redacted<String>,
 }
 
+/// Generates the key of a certificate. Every request to another node makes a full handshake, which
+/// takes several times as long with rcgen's default curve, P-384.
+///
+/// # Errors
+/// The operating system's random number generator fails.
+pub fn generate_key() -> Result<KeyPair, rcgen::Error> {
+    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
+}
+
 impl ClusterCa {
     /// Creates a CA for a cluster. `year` is the current year.
     ///
     /// # Errors
     /// The operating system's random number generator fails.
     pub fn create(cluster: ClusterId, year: i32) -> Result<Self, CertificateError> {
-        let key = KeyPair::generate()?;
+        let key = generate_key()?;
         let mut params = CertificateParams::default();
         params.not_after = date_time_ymd(year + VALID_YEARS, 12, 31);
         params.distinguished_name = named(&authority_name(cluster, key.public_key_raw()));
@@ -69,7 +78,7 @@ impl ClusterCa {
     /// # Errors
     /// The operating system's random number generator fails.
     pub fn issue(&self, name: &str) -> Result<NodeCertificate, CertificateError> {
-        let key = KeyPair::generate()?;
+        let key = generate_key()?;
         let issuer = Issuer::from_params(&self.params, self.key.expose());
         let mut params = CertificateParams::new(vec![host_name(name)])?;
         params.not_after = date_time_ymd(self.year + VALID_YEARS, 12, 31);

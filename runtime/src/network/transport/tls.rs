@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
 use havre_core::ids::NodeId;
 use rustls::{
-    CertificateError, CipherSuite, ClientConfig, ConfigBuilder, Error as RustlsError,
+    CertificateError, CipherSuite, ClientConfig, ConfigBuilder, Error as RustlsError, NamedGroup,
     RootCertStore, ServerConfig, WantsVerifier,
     client::{ResolvesClientCert, WebPkiServerVerifier, verify_server_name},
     crypto::CryptoProvider,
@@ -424,11 +424,13 @@ pub fn ring_provider() -> CryptoProvider {
 }
 
 /// Returns the crypto provider for connections between nodes. AES-128 is preferred, because the
-/// other ciphers take a quarter more time.
+/// other ciphers take a quarter more time. X25519 is preferred, because every request makes a new
+/// handshake, and P-384 takes several times as long.
 fn provider() -> CryptoProvider {
     let mut provider = ring_provider();
     let first = CipherSuite::TLS13_AES_128_GCM_SHA256;
     provider.cipher_suites.sort_by_key(|suite| suite.suite() != first);
+    provider.kx_groups.sort_by_key(|group| group.name() != NamedGroup::X25519);
     provider
 }
 
