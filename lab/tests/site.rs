@@ -19,7 +19,8 @@ use crate::support::program;
 pub(crate) const LIMIT: Duration = Duration::from_secs(120);
 /// The timeout of one command.
 const COMMAND_LIMIT: Duration = Duration::from_secs(300);
-const POLL: Duration = Duration::from_millis(50);
+/// The pause between two probes, most of which start the `havre` program.
+const POLL: Duration = Duration::from_millis(150);
 
 /// The result of a command.
 #[derive(Debug)]

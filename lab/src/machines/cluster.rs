@@ -37,7 +37,8 @@ pub const WITNESS_NAME: &str = "witness";
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
 /// How long a command may take.
 const COMMAND_LIMIT: Duration = Duration::from_secs(300);
-const POLL: Duration = Duration::from_millis(10);
+/// The pause between two status requests. At 10 ms they would take most of a test's CPU time.
+const POLL: Duration = Duration::from_millis(50);
 
 /// A module that is installed on every node.
 #[derive(Debug, Clone, PartialEq, Eq)]

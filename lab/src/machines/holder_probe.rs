@@ -1,19 +1,24 @@
 //! Asks the kernel which node holds a virtual IP address. This works at any time and from any
 //! thread.
 
-use std::{io, net::IpAddr};
+use std::{
+    io,
+    net::IpAddr,
+    sync::{Mutex, PoisonError},
+};
 
 use havre_linux::network::{
     interface,
     netlink::{Netlink, NetlinkFamily},
 };
 
-use super::{LaboratoryMachine, namespace::NetworkNamespace};
+use super::LaboratoryMachine;
 
 /// Checks whether the virtual IP is configured in one node's network namespace.
 #[derive(Debug)]
 pub struct HolderProbe {
-    namespace: NetworkNamespace,
+    /// The socket stays in the namespace in which it was opened.
+    netlink: Mutex<Netlink>,
     addr: IpAddr,
 }
 
@@ -23,13 +28,14 @@ impl HolderProbe {
     /// # Errors
     /// Fails if this process has no file descriptors left.
     pub fn new(machine: &LaboratoryMachine, addr: IpAddr) -> io::Result<Self> {
-        Ok(Self { namespace: machine.namespace.try_clone()?, addr })
+        let netlink = machine.namespace.enter(|| Netlink::open(NetlinkFamily::Route))?;
+        Ok(Self { netlink: Mutex::new(netlink), addr })
     }
 
     /// Returns whether the address is configured on the machine now.
     pub fn holds(&self) -> bool {
-        let read = || interface::addresses(&mut Netlink::open(NetlinkFamily::Route)?);
-        let all: io::Result<Vec<_>> = self.namespace.enter(read);
+        let mut netlink = self.netlink.lock().unwrap_or_else(PoisonError::into_inner);
+        let all = interface::addresses(&mut netlink);
         all.is_ok_and(|all| all.iter().any(|a| a.addr == self.addr))
     }
 

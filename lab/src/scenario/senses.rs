@@ -1,13 +1,12 @@
 //! Observes the machines from outside: the virtual IP address and the listening sockets in each
 //! node's network namespace, and the events in each module's log.
 //!
-//! A netlink socket or a `/proc/net` file stays bound to the network namespace in which it was
-//! opened, even if the machine is powered off. One thread can therefore poll all nodes within
-//! microseconds.
+//! A netlink socket stays bound to the network namespace in which it was opened, even if the
+//! machine is powered off. One thread can therefore poll all nodes within microseconds.
 
 use std::{
     fs::File,
-    io::{self, BufRead, BufReader, Read, Seek, SeekFrom},
+    io::{self, Read, Seek, SeekFrom},
     path::PathBuf,
 };
 
@@ -15,14 +14,12 @@ use anyhow::{Context, Result};
 use havre_linux::network::{
     interface,
     netlink::{Netlink, NetlinkFamily},
+    tcp_reset,
 };
 use havre_runtime::events::log::LogEntry;
 use havre_sim::{fact::Fact, net::HostId};
 
 use super::stage::ScenarioCluster;
-
-/// The state of a listening socket in `/proc/net/tcp` (Linux `include/net/tcp_states.h`).
-const LISTEN: &str = "0A";
 
 /// Handles to each node's network namespace and log, and the state that was last seen there.
 #[derive(Debug)]
@@ -34,9 +31,9 @@ pub(super) struct MachineObserver {
 struct NodeObserver {
     host: HostId,
     netlink: Netlink,
-    sockets: File,
-    /// The application's port, formatted as the suffix of a local address in `/proc/net/tcp`.
-    port: String,
+    sockets: Netlink,
+    /// The application's port.
+    port: u16,
     held: bool,
     listens: bool,
     log: PathBuf,
@@ -98,13 +95,13 @@ impl NodeObserver {
         let machine = stage.cluster.lab().machine(number);
         let (netlink, sockets) = machine
             .in_network(|| {
-                let sockets = File::open("/proc/thread-self/net/tcp")?;
+                let sockets = Netlink::open(NetlinkFamily::SockDiag)?;
                 io::Result::Ok((Netlink::open(NetlinkFamily::Route)?, sockets))
             })
             .context("cannot open the node's network namespace")?;
         let log =
             stage.cluster.state_dir(number).join("log").join(format!("{}.jsonl", stage.module));
-        let port = format!(":{:04X}", stage.port);
+        let port = stage.port;
         Ok(Self { host, netlink, sockets, port, held: false, listens: false, log, read: 0 })
     }
 
@@ -142,8 +139,8 @@ impl NodeObserver {
         Ok(all.iter().any(|address| address.addr == ScenarioCluster::virtual_address()))
     }
 
-    fn listens(&self) -> io::Result<bool> {
-        has_listener(&self.sockets, &self.port)
+    fn listens(&mut self) -> io::Result<bool> {
+        tcp_reset::is_port_open(&mut self.sockets, self.port)
     }
 
     /// Reads the complete lines that were added to the log since the previous call, and returns
@@ -167,43 +164,5 @@ impl NodeObserver {
         let events =
             entries.filter_map(|line| serde_json::from_slice::<LogEntry>(line).ok()?.event);
         Ok(events.map(|event| Fact::Event(self.host, event)).collect())
-    }
-}
-
-/// Returns whether a socket listens on a port. `sockets` is `/proc/net/tcp`. In that file the
-/// kernel lists all listening sockets first, and the connections after them (Linux 6.1
-/// `net/ipv4/tcp_ipv4.c`, `tcp_seek_last_pos`).
-fn has_listener(mut sockets: &File, port: &str) -> io::Result<bool> {
-    sockets.seek(SeekFrom::Start(0))?;
-    for line in BufReader::new(sockets).lines().skip(1) {
-        let line = line?;
-        // Fields: slot, local address and port, remote address and port, state, ...
-        let mut fields = line.split_whitespace().skip(1);
-        let local = fields.next().unwrap_or_default();
-        if fields.nth(1) != Some(LISTEN) {
-            return Ok(false);
-        }
-        if local.ends_with(port) {
-            return Ok(true);
-        }
-    }
-    Ok(false)
-}
-
-#[cfg(test)]
-mod tests {
-    use std::net::TcpListener;
-
-    use super::*;
-
-    #[test]
-    fn every_listening_socket_is_seen_however_many_there_are() {
-        let open = |_| TcpListener::bind("127.0.0.1:0").expect("a free port");
-        let listeners: Vec<TcpListener> = (0..100).map(open).collect();
-        let sockets = File::open("/proc/thread-self/net/tcp").expect("the kernel has it");
-        for listener in listeners {
-            let port = listener.local_addr().expect("it is bound").port();
-            assert!(has_listener(&sockets, &format!(":{port:04X}")).expect("readable"), "{port}");
-        }
     }
 }

@@ -75,6 +75,16 @@ pub fn is_listening(server: SocketAddrV4) -> bool {
         .any(|it| it.local_port == server.port())
 }
 
+/// Returns whether a program listens on `port` at any IPv4 address, in the network namespace of
+/// `netlink`, a socket of the family [`NetlinkFamily::SockDiag`]. Unlike `/proc/net/tcp`, this does
+/// not search the kernel's table of connections, so it suits frequent polling.
+pub fn is_port_open(netlink: &mut Netlink, port: u16) -> io::Result<bool> {
+    let body = NetlinkBody::new(&request((libc::AF_INET as u8, LISTENING), &[0; ID_BYTES]));
+    // The local port follows the family, state, timer and retransmission count.
+    let ports = netlink.dump(BY_FAMILY, &body, |_, answer| answer.get(4..)?.first_chunk().copied());
+    Ok(ports?.contains(&port.to_be_bytes()))
+}
+
 fn connections_in(states: u32, address: IpAddr) -> io::Result<Vec<TcpConnection>> {
     let mut netlink = Netlink::open(NetlinkFamily::SockDiag)?;
     let mut found = Vec::new();
@@ -160,6 +170,18 @@ mod tests {
     use havre_harness::need;
 
     use super::*;
+
+    #[test]
+    fn every_listening_socket_is_seen_however_many_there_are() {
+        let open = |_| TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let listeners: Vec<TcpListener> = (0..100).map(open).collect();
+        let mut netlink = Netlink::open(NetlinkFamily::SockDiag).expect("the kernel has it");
+        for listener in &listeners {
+            let port = listener.local_addr().expect("it is bound").port();
+            assert!(is_port_open(&mut netlink, port).expect("the kernel replies"), "{port}");
+        }
+        assert!(!is_port_open(&mut netlink, 0).expect("the kernel replies"));
+    }
 
     #[test]
     fn connections_of_the_address_are_reset_and_others_are_not() {
