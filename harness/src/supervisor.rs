@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// Each CPU is divided into this many slots. A test's [`TestLoad`] decides how many slots it takes.
-const SLOTS_PER_CPU: usize = 6;
+const SLOTS_PER_CPU: usize = 10;
 /// The maximum number of CPUs that are used. With more, memory and the disk become the bottleneck.
 const CPUS_MAX: usize = 8;
 /// If a test runs longer than this, a message says that it is still running, as in libtest.
@@ -28,7 +28,7 @@ const SLOW: Duration = Duration::from_secs(60);
 /// libtest's exit code for a failed run.
 const FAILURE: i32 = 101;
 
-/// How much of the machine a test needs. Tests start in the order of these variants, then by name.
+/// How much of the machine a test needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TestLoad {
     /// The test measures times or saturates the machine, so no other test runs at the same time.
@@ -37,7 +37,7 @@ pub enum TestLoad {
     Busy,
     /// Two such tests share a CPU.
     Moderate,
-    /// The test mostly waits, so three such tests share a CPU.
+    /// The test mostly waits, so five such tests share a CPU.
     Waiting,
 }
 
@@ -47,7 +47,7 @@ impl TestLoad {
             Self::Exclusive => all,
             Self::Busy => SLOTS_PER_CPU,
             Self::Moderate => SLOTS_PER_CPU / 2,
-            Self::Waiting => SLOTS_PER_CPU / 3,
+            Self::Waiting => SLOTS_PER_CPU / 5,
         }
     }
 }
@@ -108,8 +108,7 @@ impl Supervisor {
             true => TestLoad::Waiting,
             false => load_of(name),
         };
-        let mut queue: Vec<_> = names.into_iter().map(|name| (load(&name), name)).collect();
-        queue.sort();
+        let queue = in_starting_order(names.into_iter().map(|name| (load(&name), name)).collect());
         let finished = self.run_all(&queue);
         Ok(report::print_summary(&finished, &self.options, filtered_out, begun.elapsed()))
     }
@@ -203,6 +202,25 @@ impl Drop for Supervisor {
     }
 }
 
+/// Puts the exclusive tests first, and mixes the other classes evenly, so that busy tests use the
+/// CPU time that waiting tests leave. Busy tests last longer, so the last quarter has none.
+fn in_starting_order(mut tests: Vec<(TestLoad, String)>) -> Vec<(TestLoad, String)> {
+    const PLACES: usize = 1 << 16;
+    tests.sort();
+    let mut placed = Vec::new();
+    for class in tests.chunk_by(|one, other| one.0 == other.0) {
+        let places = match class[0].0 {
+            TestLoad::Exclusive => 0,
+            TestLoad::Busy | TestLoad::Moderate => PLACES * 3 / 4,
+            TestLoad::Waiting => PLACES,
+        };
+        let place = |(rank, test)| (rank * places / class.len(), test);
+        placed.extend(class.iter().cloned().enumerate().map(place));
+    }
+    placed.sort();
+    placed.into_iter().map(|(_, test)| test).collect()
+}
+
 /// Returns the names of the tests that these arguments select.
 fn list(program: &Path, selection: &[String]) -> io::Result<Vec<String>> {
     let listed =
@@ -224,5 +242,22 @@ fn status_of(code: Option<i32>, missing: &str) -> TestStatus {
         Some(0) if list.is_empty() => TestStatus::Passed,
         Some(0) => TestStatus::Ignored(format!("needs {list} for one part; the rest passed")),
         _ => TestStatus::Failed,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn exclusive_tests_start_first_and_the_others_are_mixed() {
+        let load = |name: &str| match &name[..1] {
+            "x" => TestLoad::Exclusive,
+            "b" => TestLoad::Busy,
+            _ => TestLoad::Waiting,
+        };
+        let tests = "w1 w2 w3 w4 b1 b2 x1 x2".split(' ').map(|name| (load(name), name.to_owned()));
+        let order = in_starting_order(tests.collect()).into_iter().map(|(_, name)| name);
+        assert_eq!(Vec::from_iter(order).join(" "), "x1 x2 b1 w1 w2 b2 w3 w4");
     }
 }

@@ -50,4 +50,4 @@ pub mod terminal;
 pub mod volume;
 
 #[cfg(test)]
-havre_harness::install!();
+havre_harness::install!(|_| havre_harness::TestLoad::Moderate);
