@@ -141,7 +141,8 @@ fn programs_that_hang_or_flood_are_bounded_and_one_that_loops_lives_until_the_ne
             .filter(|entry| fs::read_link(entry.path().join("ns/pid")).ok() == Some(own.clone()))
             .count()
     };
-    assert!(sleepers() <= 1, "{} programs hang", sleepers());
+    // One search may see a checker that is being killed, and then its successor.
+    assert!(comes_true(|| sleepers() <= 1), "{} programs hang", sleepers());
     let status = text_of(&PathBuf::from(format!("/proc/{daemon}/status")));
     let memory = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
     let memory = memory.and_then(|text| text.split_whitespace().next()?.parse::<u64>().ok());
