@@ -1,4 +1,5 @@
-# Fuzzes the simulator with new seeds every night: see docs/user/fuzzing.md.
+# Every night, fuzzes the simulator with new seeds (docs/user/fuzzing.md) and runs the soak tests
+# (docs/internals/testing.md).
 name: nightly
 on:
   schedule:
@@ -8,6 +9,21 @@ permissions:
   contents: read
 
 jobs:
+  soak:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 360
+    # The same container as in ci.yml.
+    container:
+      image: rust:1.100-bookworm
+      options: --privileged --init --volume /dev:/dev --volume /tmp
+    steps:
+      - uses: actions/checkout@v4
+      - run: git config --global --add safe.directory "$PWD"
+      - run: rustup toolchain install
+      - run: .ci/install
+      # Without CI, a test whose application Debian lacks is ignored instead of failed.
+      - run: env -u CI cargo xtask soak tests
+
   build:
     runs-on: ubuntu-24.04
     timeout-minutes: 30
