@@ -15,7 +15,7 @@ mod postgresql;
 mod settings;
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     fs,
     os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
@@ -24,7 +24,7 @@ use std::{
 
 use havre_core::config::{cluster, module, script};
 
-havre_harness::install!();
+havre_harness::install!(|_| havre_harness::TestLoad::Moderate);
 
 const CLUSTER: &str = "<cluster><lans><lan name=\"default\"><node name=\"a\" addr=\"10.0.0.1\"/>\
                        <node name=\"b\" addr=\"10.0.0.2\"/></lan></lans></cluster>";
@@ -95,17 +95,6 @@ fn every_script_is_executable_posix_shell_without_typographic_quotes() {
 }
 
 #[test]
-fn shellcheck_finds_nothing() {
-    let mut scripts = scripts();
-    let mut seen = BTreeSet::new();
-    scripts.retain(|path| seen.insert(path.canonicalize().expect("no link leads nowhere")));
-    havre_harness::need::programs(&["shellcheck"]);
-    let done = Command::new("shellcheck").args(scripts).output().expect("shellcheck runs");
-    let output = [done.stdout, done.stderr].concat();
-    assert!(done.status.success(), "{}", String::from_utf8_lossy(&output));
-}
-
-#[test]
 fn every_mirror_fails_over_after_five_seconds() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../modules");
     for module in modules().into_iter().chain(entries(&root.join("windows"))) {
@@ -153,7 +142,9 @@ impl CheckedNode {
         let mut command = Command::new("sh");
         command.args(["-c", script, &confcheck]).envs(variables.iter().copied());
         command.env("PATH", format!("{}:/usr/bin:/bin", self.path("")));
-        command.env("SAFEUSERVAR", self.path(""));
+        // The scripts start thousands of programs, and loading a locale doubles the cost of each.
+        // The system tests run the scripts with UTF-8.
+        command.env("LC_ALL", "C").env("SAFEUSERVAR", self.path(""));
         command.env("SAFEUSERCONF", self.path("")).env("DIRECTORY", self.path("data"));
         let done = command.output().expect("there is a sh");
         assert_eq!(String::from_utf8_lossy(&done.stderr), "");

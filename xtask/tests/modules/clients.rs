@@ -163,6 +163,7 @@ const SERVED: &str = r#"start; ./postgres -C ssl; file=$(./postgres -C ssl_cert_
     subject "${file%.crt}""#;
 
 #[test]
+#[ignore = "soak: ordinary tests cover MariaDB, Redis and a borrowed certificate"]
 fn postgresql_serves_tls_that_was_switched_on_on_the_other_node() {
     let pair = ClientPair::postgresql();
     pair.run("b", r#"echo "work_mem = 'own'" >>"$PGCONF""#);
@@ -235,6 +236,7 @@ fn redis_gets_its_tls_and_its_users_from_the_other_node() {
 }
 
 #[test]
+#[ignore = "soak: an ordinary test does this with nginx"]
 fn postgresql_falls_back_to_a_reloaded_version_or_else_to_one_that_has_started() {
     let pair = ClientPair::postgresql();
     let after = |accepted: &str| {
@@ -331,6 +333,7 @@ fn mariadb_compares_what_opens_its_data_and_copies_no_key() {
     let pair = ClientPair::new("mariadb", &[("mariadb", "")], set_up);
     let check = r#"SERVICES=mariadb "$BIN/confcheck" repeated | grep -E '^(same|error)'"#;
     let verdict = |node| pair.run(node, check);
+    let mut agreed = verdict("b");
     for change in [
         "echo plugin_load_add = file_key_management >>etc/my.cnf",
         "echo plugin-load = ha_rocksdb >>etc/my.cnf",
@@ -344,14 +347,17 @@ fn mariadb_compares_what_opens_its_data_and_copies_no_key() {
         "echo other secret >etc/pw",
     ] {
         pair.run("a", change);
-        assert_ne!(verdict("a"), verdict("b"), "{change}");
+        let changed = verdict("a");
+        assert_ne!(changed, agreed, "{change}");
         pair.run("b", change);
-        assert_eq!(verdict("a"), verdict("b"), "{change}");
+        agreed = verdict("b");
+        assert_eq!(changed, agreed, "{change}");
     }
-    assert!(!verdict("a").contains("secret") && !verdict("a").contains("cannot read"));
+    assert!(!agreed.contains("secret") && !agreed.contains("cannot read"));
     assert_eq!(pair.run("a", "services while_running; grep -rl secret data"), "");
     pair.run("b", "chmod 600 etc/key; rm etc/pw");
+    let unreadable = verdict("b");
     for file in ["key", "pw"] {
-        assert!(verdict("b").contains(&format!("cannot read the key file etc/{file}")));
+        assert!(unreadable.contains(&format!("cannot read the key file etc/{file}")));
     }
 }

@@ -96,6 +96,7 @@ fn assert_notes(module: &str, steps: &str, expected: &str) {
 }
 
 #[test]
+#[ignore = "soak: an ordinary test covers the usual case"]
 fn postgresql_stays_durable_with_passwords_a_closed_database_and_a_renamed_owner() {
     let steps = r#"harden; weaken
         ask -c 'drop database postgres' -c 'alter database template1 allow_connections false'
@@ -121,6 +122,7 @@ fn postgresql_ends_only_the_sessions_that_have_the_unsafe_setting() {
 }
 
 #[test]
+#[ignore = "soak: an ordinary test covers the usual case"]
 fn postgresql_stays_durable_when_its_connections_are_used_up() {
     let steps = r#"for n in 1 2 3 4 5 6; do
             ask -d postgres -c "\\! touch $n; until [ -e all ]; do sleep 0.1; done" \
@@ -169,6 +171,7 @@ fn mariadb_has_its_account_after_the_first_start_of_a_hardened_server() {
 }
 
 #[test]
+#[ignore = "soak: an ordinary test covers the usual case"]
 fn redis_stays_durable_when_its_default_user_is_switched_off() {
     let steps = r#"echo "$admin" >>etc/redis.conf; "$BIN/start_prim"; check
         ask acl setuser default off; weaken
@@ -256,6 +259,7 @@ fn redis_leaves_damaged_acknowledged_writes_to_the_other_nodes_copy() {
 }
 
 #[test]
+#[ignore = "soak: an ordinary test does this with a small log"]
 fn redis_has_a_large_damaged_log_refused_and_replaced() {
     let steps = r#"fill 10 29; zeros 9000000 | tr '\0' v | ask -x set big; fill 30 30; check; crash
         zeros 512 | spoil 512; start; "$BIN/stop_prim"
@@ -340,6 +344,7 @@ fn redis_refuses_a_damaged_base_without_a_sync_and_replaces_it_with_private_file
 }
 
 #[test]
+#[ignore = "soak: an ordinary test covers the usual case"]
 fn redis_starts_on_a_base_that_only_the_tool_rejects_although_no_private_server_can_run() {
     let steps = r#"fill 10 29; check; crash; ln -s /bin/false redis-check-rdb
         printf '%s\n' '#!/bin/sh' '[ "$1" != - ] || ulimit -v 9000' \
@@ -447,6 +452,7 @@ fn redis_keeps_transactions_that_its_default_user_may_not_run() {
 }
 
 #[test]
+#[ignore = "soak: an ordinary test does this with stubs"]
 fn an_edit_that_waits_for_a_restart_fails_no_check() {
     let steps = r#"echo "$admin" >>etc/redis.conf; "$BIN/start_prim"
         printf '%s\n' "unixsocket $TOP/data/socket" 'rename-command CONFIG other' >>etc/redis.conf

@@ -218,6 +218,7 @@ fn nginx_starts_although_a_linked_site_is_broken_or_renamed() {
 }
 
 #[test]
+#[ignore = "soak: an ordinary test covers the usual case"]
 fn redis_goes_back_to_its_last_good_files_but_keeps_its_memory_limit() {
     havre_harness::need::programs(&["setpriv"]);
     let node = CheckedNode::new(&[]);
