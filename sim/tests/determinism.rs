@@ -33,10 +33,11 @@ fn processes_print_equal_bytes(engine: &str) {
         assert!(output.stderr.is_empty(), "{}", String::from_utf8_lossy(&output.stderr));
         output.stdout
     };
-    for seed in ["2", "3"] {
+    let [one, other] = ["2", "3"].map(|seed| {
         let first = timeline(seed);
         assert!(first.len() > 10_000, "a timeline has content");
         assert_eq!(first, timeline(seed), "seed {seed}");
-    }
-    assert_ne!(timeline("2"), timeline("3"));
+        first
+    });
+    assert_ne!(one, other);
 }

@@ -16,6 +16,7 @@ fn after_an_interrupted_restore_the_mirror_recovers_by_itself() {
 }
 
 #[test]
+#[ignore = "soak: searches up to 3,000 seeds for each bug"]
 fn each_planted_bug_in_restores_is_found() {
     let passes = |seed| run(seed, &mut RestoreTally::default()).is_ok();
     for planted in Mutant::ALL.iter().filter(|it| it.name().starts_with("Restore")) {

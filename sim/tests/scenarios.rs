@@ -144,6 +144,7 @@ fn every_scenario_of_replication_passes_with_the_production_agent() {
 }
 
 #[test]
+#[ignore = "soak: an ordinary test runs these scenarios on the direct engine"]
 fn every_scenario_of_quorum_shows_what_its_policy_promises_with_the_production_agent() {
     check(Engine::Turmoil, "quorum", 3);
 }
