@@ -188,6 +188,7 @@ fn a_point_under_load_undoes_the_destruction_of_every_file() {
 }
 
 #[test]
+#[ignore = "soak: an ordinary test covers the usual case"]
 fn the_lock_of_a_living_program_is_respected_and_does_not_stop_the_application() {
     need::root();
     let site = BackupSite::with_ledger(Disks::Directories);
@@ -318,6 +319,7 @@ fn the_frozen_copy_gives_way_to_replication() {
 }
 
 #[test]
+#[ignore = "soak: an ordinary test covers the usual case"]
 fn a_restore_neither_saves_the_mounts_of_a_chroot_nor_fails_on_them() {
     need::root();
     let site = BackupSite::with_ledger(Disks::Directories);

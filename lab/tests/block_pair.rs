@@ -217,6 +217,7 @@ fn power_cuts_lose_no_acknowledged_block_under_async_second() {
 }
 
 #[test]
+#[ignore = "soak: an ordinary test does this with the default, async=second"]
 fn power_cuts_lose_no_acknowledged_block_under_async_none() {
     survive_power_cuts("none");
 }

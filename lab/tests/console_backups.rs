@@ -9,6 +9,7 @@ use crate::{
 };
 
 #[test]
+#[ignore = "soak: an ordinary test makes and restores a point on the command line"]
 fn points_are_set_up_browsed_restored_proved_and_missed() {
     need::programs(&["restic"]);
     let site = ConsoleSite::start();

@@ -5,6 +5,7 @@ use havre_lab::machines::pair::PairSetup;
 use crate::console_support::{ConsoleSite, comes_true};
 
 #[test]
+#[ignore = "soak: ordinary tests run drills and whatif on the command line"]
 fn a_drill_is_begun_scheduled_and_reported_and_faults_are_predicted() {
     // A mirror without data has fewer faults, and is quicker to simulate.
     let site = ConsoleSite::start_with(PairSetup::default(), |spec| spec.replicated = None);

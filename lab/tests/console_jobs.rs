@@ -60,6 +60,7 @@ fn post(page: &Tab, path: &str) -> Value {
 }
 
 #[test]
+#[ignore = "soak: ordinary tests cover the settings page, the quarantine and evacuations"]
 fn routine_jobs_need_no_shell_and_no_xml() {
     crate::need::programs(&["ip"]);
     let mut site = ConsoleSite::start();

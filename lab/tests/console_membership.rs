@@ -44,8 +44,8 @@ impl ConsoleSite {
     fn client(&self) -> Workload {
         let desk = self.pair.cluster.machine_named("desk").expect("the browser's machine");
         let place = self.pair.cluster.place(desk).expect("its namespace");
-        let client =
-            Workload::start_with(place, Application::Ledger.client(self.pair.virtual_address()));
+        let connect = Application::Ledger.client(self.pair.virtual_address());
+        let client = Workload::start_paced(place, connect, Duration::from_millis(20), 0);
         assert!(client.wait_for(5, LIMIT));
         client
     }
@@ -175,6 +175,7 @@ fn wait_until_applied(page: &Tab, text: &str) {
 }
 
 #[test]
+#[ignore = "soak: an ordinary test changes the members on the command line"]
 fn the_browser_replaces_a_server_adds_one_moves_the_secondary_and_replaces_the_witness() {
     let mut site = ConsoleSite::start();
     let client = site.client();
@@ -310,6 +311,7 @@ fn the_old_witness_votes_until_a_firewall_lets_the_new_one_reply() {
 }
 
 #[test]
+#[ignore = "soak: the simulator fails nodes during a move"]
 fn a_mirror_returns_to_its_old_secondary_if_the_primary_dies_at_the_end_of_a_move() {
     let mut site = ConsoleSite::start();
     let written = site.client().stop();
@@ -341,6 +343,7 @@ fn a_mirror_returns_to_its_old_secondary_if_the_primary_dies_at_the_end_of_a_mov
 }
 
 #[test]
+#[ignore = "soak: an ordinary test covers the usual case"]
 fn a_mirror_moves_together_with_the_mirror_that_depends_on_it() {
     let mut site = ConsoleSite::start();
     let third = site.new_machine("node3");

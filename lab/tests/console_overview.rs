@@ -170,6 +170,7 @@ fn actions_ask_for_confirmation_explain_refusals_and_are_logged() {
 }
 
 #[test]
+#[ignore = "soak: an ordinary test covers the other actions"]
 fn maintenance_ends_automatically_and_the_api_sends_commands_to_all_nodes() {
     let site = ConsoleSite::start();
     site.pair.cluster.havre(0, &["errd", "off"]).expect("accepted");

@@ -264,6 +264,7 @@ fn redis_is_made_durable(site: &OperatedCluster, page: &Tab) {
 
 /// As in the browser, no machine may join the cluster if a setup code is wrong.
 #[test]
+#[ignore = "soak: an ordinary test does this in the browser"]
 fn the_terminal_offers_the_same_steps_and_a_failed_step_can_be_repeated() {
     need::root();
     need::programs(&["nginx"]);

@@ -136,6 +136,7 @@ fn the_evacuation_of_a_secondary_watches_an_application_that_has_just_started() 
 }
 
 #[test]
+#[ignore = "soak: waits for 30 s, and an ordinary test restarts the daemon of the command"]
 fn a_console_that_was_restarted_during_an_evacuation_returns_the_node_to_service() {
     let mut site = short_lived_on_node2("600", "node1");
     site.says(0, "state -v", &["is protected"]);
@@ -187,6 +188,7 @@ fn an_evacuation_that_is_told_to_end_starts_the_stopped_modules_again() {
 }
 
 #[test]
+#[ignore = "soak: waits for 30 s, and an ordinary test restarts the other daemon"]
 fn an_evacuation_succeeds_although_the_daemon_of_the_other_node_restarts() {
     let mut site = short_lived_on_node2("600", "alone");
     let mut evacuation = site.spawn(0, "evacuate");

@@ -167,6 +167,7 @@ fn what_the_first_release_stored_is_opened_with_every_record() {
 /// `HAVRE_OTHER_RELEASE` names the program of the other release. Without it, the test uses a copy
 /// of this program at a different path, as if each release were installed in its own folder.
 #[test]
+#[ignore = "soak: an ordinary test updates a pair with packages"]
 fn a_pair_of_another_release_is_updated_node_by_node_and_loses_nothing() {
     let folder = tempfile::tempdir().expect("a temporary directory");
     let other = std::env::var_os("HAVRE_OTHER_RELEASE").map_or_else(

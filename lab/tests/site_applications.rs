@@ -76,6 +76,7 @@ fn postgresql_with_the_paths_of_red_hat_is_protected() {
 }
 
 #[test]
+#[ignore = "soak: an ordinary test runs `havre lab try` with another module"]
 fn redis_is_protected() {
     is_protected("redis");
 }
@@ -87,6 +88,7 @@ fn samba_is_protected() {
 }
 
 #[test]
+#[ignore = "soak: an ordinary test checks the gate with a stub for systemd"]
 fn redis_keeps_its_writes_whatever_was_changed_before_a_restart_by_systemd() {
     need::servers();
     need::programs(&["redis-server", "redis-cli"]);

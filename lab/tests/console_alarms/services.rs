@@ -27,6 +27,7 @@ fn file(site: &ConsoleSite, name: &str, text: &str) -> String {
 }
 
 #[test]
+#[ignore = "soak: an ordinary test covers mail, webhooks and traps"]
 fn oauth_mail_snmpv3_and_the_heartbeat_arrive_and_receivers_can_be_edited() {
     need::programs(&["snmptrapd"]);
     let mut site = ConsoleSite::start();
