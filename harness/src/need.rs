@@ -46,7 +46,7 @@ pub fn for_part(present: bool, what: &str) -> bool {
     present
 }
 
-/// Stops the test unless it runs as root and may create namespaces and mount FUSE.
+/// Stops the test unless it runs as root and may create namespaces and mount file systems.
 ///
 /// In a container, even root often lacks these permissions.
 #[track_caller]
@@ -59,6 +59,7 @@ pub fn root() {
     let effective = u64::from_str_radix(field("CapEff:").trim(), 16).unwrap_or_default();
     that(effective & CAPABILITIES == CAPABILITIES, "CAP_SYS_ADMIN and CAP_NET_ADMIN");
     that(Path::new("/dev/fuse").exists(), "/dev/fuse");
+    programs(&["mount"]);
 }
 
 /// Stops the test unless each program is in `PATH`. An absolute path may name any file.

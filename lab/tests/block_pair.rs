@@ -167,7 +167,7 @@ fn a_restore_point_of_a_busy_disk_holds_every_acknowledged_block() {
 /// 3. The secondary loses power, and later the primary does.
 /// 4. The secondary loses power and resyncs, and then the primary loses power.
 fn survive_power_cuts(contract: &str) {
-    need::root();
+    need::disks();
     let (mut site, ledger) = (DiskSite::start(contract, 1500), BlockLedger::default());
     for round in 0..4 * rounds() {
         let primary = site.primary();
@@ -224,7 +224,7 @@ fn power_cuts_lose_no_acknowledged_block_under_async_none() {
 
 #[test]
 fn a_disk_survives_a_daemon_restart_a_switchover_and_growth() {
-    need::root();
+    need::disks();
     let (mut site, ledger) = (DiskSite::start("second", 10_000), BlockLedger::default());
     let url = site.havre(site.primary(), "volume url");
     site.refuses(1, "volume url", "only the primary");

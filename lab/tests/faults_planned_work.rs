@@ -5,11 +5,11 @@ use std::{
     io::{BufRead, BufReader},
     os::unix::fs::symlink,
     path::PathBuf,
-    process::Command,
 };
 
 use havre_core::status::State;
 use havre_runtime::api::client::AdminClient;
+use rustix::process::{Pid, Signal, kill_process};
 
 use crate::{
     fault_support::{mirror, two_nodes},
@@ -179,8 +179,7 @@ fn an_evacuation_that_is_told_to_end_starts_the_stopped_modules_again() {
     let site = short_lived_on_node2("600", "node1");
     let evacuation = site.spawn(0, "evacuate");
     let stopping = await_endless_stop(&site);
-    let told = Command::new("kill").arg(evacuation.id().to_string()).status();
-    assert!(told.expect("kill runs").success());
+    kill_process(Pid::from_child(&evacuation), Signal::TERM).expect("it runs");
     fs::remove_file(stopping).expect("it exists");
     let output = site.ended(evacuation).text;
     assert!(output.contains("db was started on node1 again"), "{output}");

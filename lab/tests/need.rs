@@ -11,7 +11,7 @@ use havre_lab::demo::postgresql::PostgreSql;
 #[track_caller]
 pub(crate) fn disks() {
     root();
-    programs(&["mkfs.ext4", "mount"]);
+    programs(&["mkfs.ext4"]);
     that(Path::new("/dev/loop-control").exists(), "loop devices");
 }
 
