@@ -253,12 +253,12 @@ fn a_checker_waits_only_once_for_a_hung_systemd_and_still_notices_failures() {
 #[test]
 fn postgresql_is_refused_with_asynchronous_commits() {
     let server = r#"case $2 in '') echo 15.1 ;; "$OFF") echo off ;; *) echo on ;; esac"#;
-    let runuser = r#"while [ "$1" != -- ]; do shift; done; shift; exec "$@""#;
-    let node = CheckedNode::new(&[("postgres", server), ("pg_ctl", ""), ("runuser", runuser)]);
+    let node = CheckedNode::new(&[("postgres", server), ("pg_ctl", "")]);
+    let script = format!("PGOWNER=$(id -un); {WHOLE_CONFCHECK}");
     let (programs, data) = (node.path(""), node.path("data"));
     for (off, loses) in [("nothing", false), ("fsync", true), ("synchronous_commit", true)] {
         let variables = [("PGBIN", &*programs), ("PGDATA", &data), ("OFF", off)];
-        let output = node.refusals("postgresql", WHOLE_CONFCHECK, &variables);
+        let output = node.refusals("postgresql", &script, &variables);
         assert_eq!(output.contains(LOSS), loses, "{off}: {output}");
     }
 }
