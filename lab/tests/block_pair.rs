@@ -212,12 +212,12 @@ fn survive_power_cuts(contract: &str) {
 }
 
 #[test]
+#[ignore = "soak: an ordinary test does this with async=none, as in the shipped modules"]
 fn power_cuts_lose_no_acknowledged_block_under_async_second() {
     survive_power_cuts("second");
 }
 
 #[test]
-#[ignore = "soak: an ordinary test does this with the default, async=second"]
 fn power_cuts_lose_no_acknowledged_block_under_async_none() {
     survive_power_cuts("none");
 }
