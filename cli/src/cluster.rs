@@ -68,8 +68,8 @@ pub(super) enum ClusterCommand {
     },
     /// Renew the certificates of all members, and optionally the keys.
     #[command(after_help = "Run this on one node before the certificates expire. Then copy each \
-        bundle to its\nmachine, run `havre cluster join` there, and restart the daemons, \
-        starting with the\nsecondary. Both the old and the new certificates are accepted \
+        bundle to its\nmachine and run `havre cluster join` there. Running daemons use the new \
+        certificates\nwithin seconds. Both the old and the new certificates are accepted \
         until\n`havre cluster renew --finish` has run on every member.\nOnly --keys locks out \
         a lost machine. Without it, the cluster's key stays the same.\nExample: havre cluster \
         renew\nAfter a machine was lost or stolen: havre cluster renew --keys")]
@@ -161,6 +161,13 @@ fn write_bundles(others: &[Bundle], out: &Path) -> Result<String> {
 fn join(dir: &Path, bundle: &Path, node: Option<&str>, replace: bool) -> Result<()> {
     let membership = cluster::open_bundle(bundle, node)?;
     let id = membership.cluster().0;
+    let is_renewed = |installed: &ClusterMembership| {
+        (installed.cluster(), installed.name()) == (membership.cluster(), membership.name())
+            && installed.bundle().certificate != membership.bundle().certificate
+    };
+    let mut before = disk::clusters(dir).unwrap_or_default();
+    before.extend(ClusterMembership::load(dir));
+    let renewal = if before.iter().any(is_renewed) { renew::AFTER_JOIN } else { "" };
     if membership.node() == NodeId::WITNESS {
         let installed = disk::install(dir, &membership)?;
         store::hand_over(dir, &installed).with_context(|| {
@@ -171,16 +178,17 @@ fn join(dir: &Path, bundle: &Path, node: Option<&str>, replace: bool) -> Result<
                 service instead)",
             "",
         );
+        let instead = if renewal.is_empty() { instead } else { "" };
         return print(&format!(
             "this machine is a witness of cluster {id:016x}\n  delete {} (it holds secrets), then: \
-             {START_WITNESS}{instead}\n",
+             {START_WITNESS}{instead}\n{renewal}",
             bundle.display()
         ));
     }
     membership.install(dir, replace)?;
     print(&format!(
         "this machine is {} of cluster {id:016x}\n  delete {} (it holds secrets), then: \
-         {ENABLE_DAEMON}\n",
+         {ENABLE_DAEMON}\n{renewal}",
         membership.name(),
         bundle.display()
     ))

@@ -7,7 +7,7 @@
 use std::{net::TcpListener, os::unix::fs::PermissionsExt as _, thread, time::Duration};
 
 use havre_core::status::State;
-use havre_lab::machines::cluster::ModuleSpec;
+use havre_lab::machines::cluster::{ClusterSpec, ModuleSpec};
 use havre_runtime::network::cluster::{
     self, ClusterMembership, authority::ClusterCa, bundle::Bundle,
 };
@@ -15,7 +15,7 @@ use havre_runtime::network::cluster::{
 use crate::{
     fault_support::{mirror, two_nodes},
     need,
-    site::OperatedCluster,
+    site::{OperatedCluster, until},
 };
 
 /// The replication port of the first module.
@@ -266,6 +266,53 @@ fn members_that_do_not_trust_each_other_say_why_and_what_to_do() {
 
     a_node_of_another_cluster_is_named(&mut site, now_ms());
     another_configuration_is_named(&mut site, &own);
+}
+
+#[test]
+fn a_renewal_of_the_keys_needs_no_restart_and_leaves_the_mirror_protected() {
+    need::root();
+    let mut site = OperatedCluster::build(|place| {
+        let own = place.join("data");
+        let mut module = mirror(&own, &[]);
+        module.userconfig = module.userconfig.replace("quorum=\"none\"", "quorum=\"lease\"");
+        ClusterSpec { witness: true, ..two_nodes(&own, vec![module]) }
+    });
+    site.cluster.start(2).expect("the witness starts");
+    site.start(0);
+    site.start(1);
+    site.commands(0, "prim -m db");
+    site.commands(1, "second -m db");
+    assert_eq!(site.whole("db"), 0);
+
+    let old = membership(&site, 1);
+    site.does(0, &format!("cluster renew --keys --out {}", site.path("").display()));
+    for (member, name) in [(1, "node2"), (2, "witness")] {
+        let bundle = site.path(&format!("havre-{name}.bundle"));
+        site.does(member, &format!("cluster join {}", bundle.display()));
+    }
+    for node in [0, 1] {
+        let is_used = || site.trace(node).contains("the renewed certificates are in use");
+        until(|| is_used().then_some(()), || site.trace(node));
+    }
+    (0..3).for_each(|member| drop(site.does(member, "cluster renew --finish")));
+
+    // A node with the old keys is locked out.
+    site.stop(1);
+    let new = membership(&site, 1);
+    join(&site, 1, &old);
+    site.start(1);
+    site.says(0, "state", &["sealed with a wrong key"]);
+    site.stop(1);
+
+    // A node that has only the new keys can use the other node's stream and API, and the witness.
+    join(&site, 1, &new);
+    site.start(1);
+    site.havre(1, "start -m db");
+    assert_eq!(site.whole("db"), 0);
+    site.commands(1, "-H node1 state");
+    site.says(1, "state", &["Your application is protected"]);
+    site.cluster.power_off(0).expect("loses power");
+    site.reaches(1, "db", &[State::Alone]);
 }
 
 /// Starts node2 at its usual address, but as a member of another cluster. Both nodes must report

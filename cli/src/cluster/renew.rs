@@ -12,6 +12,11 @@ use havre_runtime::{
 
 use super::write_bundles;
 
+/// What `havre cluster join` adds to its output if the bundle comes from a renewal.
+pub(super) const AFTER_JOIN: &str = "a daemon or witness that runs here uses the new keys and \
+    certificates within seconds\nwhen every member has joined, run on each: havre cluster renew \
+    --finish\n";
+
 pub(super) fn renew(dir: &Path, out: &Path, keys: bool) -> Result<()> {
     let old = ClusterMembership::load(dir)?;
     let now_ms = unix_ms(SystemTime::now());
@@ -31,9 +36,9 @@ pub(super) fn renew(dir: &Path, out: &Path, keys: bool) -> Result<()> {
     };
     print(&format!(
         "{what} of cluster {:016x}, valid until {end}; they are installed on this \
-         machine\n{lines}  then restart the daemons, starting with the secondary; meanwhile \
-         both old and new certificates are accepted\n  {last}bundles hold secrets: delete them \
-         once they are installed\n",
+         machine\n{lines}  restart the daemon or witness of any member that runs a release before \
+         0.4.0; meanwhile both old and new certificates are accepted\n  {last}bundles hold \
+         secrets: delete them once they are installed\n",
         made.own.cluster().0
     ))
 }

@@ -245,10 +245,8 @@ pub(super) fn secured() -> Result<(ConnectionSecurity, ConnectionSecurity)> {
 
 fn security(streams: &StreamSecurity, peer: NodeId) -> Result<ConnectionSecurity> {
     let peer = streams.name_of(peer).context("the peer has no name")?;
-    let (client, server) = (streams.client(), streams.server());
     Ok(ConnectionSecurity::Tls {
-        client,
-        server,
+        certificates: tokio::sync::watch::channel(streams.clone()).1,
         peer,
         whereabouts: PeerAddresses::default(),
         renewal: Default::default(),

@@ -419,7 +419,7 @@ fn read_bundle(path: &Path) -> Result<Bundle, ClusterError> {
     Ok(Bundle::parse(path, &text)?)
 }
 
-fn path_in(state_dir: &Path) -> PathBuf {
+pub(crate) fn path_in(state_dir: &Path) -> PathBuf {
     state_dir.join("cluster").join("membership.json")
 }
 

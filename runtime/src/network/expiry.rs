@@ -1,8 +1,9 @@
 //! Warns before this node's certificate expires, because replication stops at expiry.
 
-use std::{rc::Rc, sync::Weak, time::Duration};
+use std::{sync::Weak, time::Duration};
 
 use havre_core::event::{Event, EventKind};
+use tokio::sync::watch;
 
 use crate::{
     events::{report::Reporter, time::unix_ms},
@@ -15,10 +16,10 @@ const WARNING_S: i64 = 180 * 86_400;
 const PERIOD: Duration = Duration::from_secs(86_400);
 
 /// Checks this node's certificate now and then once a day, until the reporter is dropped.
-pub(crate) async fn keep(security: Rc<StreamSecurity>, reporter: Weak<Reporter>) {
+pub(crate) async fn keep(security: watch::Receiver<StreamSecurity>, reporter: Weak<Reporter>) {
     while let Some(reporter) = reporter.upgrade() {
         let now_s = i64::try_from(unix_ms(std::time::SystemTime::now()) / 1_000);
-        if let Some(text) = warning(&security, now_s.unwrap_or(i64::MAX)) {
+        if let Some(text) = warning(&security.borrow(), now_s.unwrap_or(i64::MAX)) {
             reporter.report(&Event { module: None, kind: EventKind::Failure(text) });
         }
         drop(reporter);
@@ -33,9 +34,8 @@ fn warning(security: &StreamSecurity, now_s: i64) -> Option<String> {
     if rest <= 0 {
         return Some(format!(
             "the certificate of this node has expired ({end}), so replication has stopped. If the \
-             date is wrong, set the clock. Otherwise run `havre cluster renew` on one node, \
-             run `havre cluster join` with the new bundles on the other nodes, and restart the \
-             daemons"
+             date is wrong, set the clock. Otherwise run `havre cluster renew` on one node \
+             and `havre cluster join` with the new bundles on the others"
         ));
     }
     Some(format!(

@@ -14,7 +14,8 @@
 //!
 //! During a key change, a member also accepts the old key. It seals datagrams to a peer with the
 //! old key until that peer has used the new key. From then on, it accepts only the new key from
-//! that peer.
+//! that peer. If a second key change begins before the first is finished, a running member keeps
+//! the keys of both.
 //!
 //! One kind of replay passes these checks. A receiver that has just restarted does not know the
 //! sender's current run. Until that sender speaks, the receiver accepts recordings of the sender's
@@ -58,6 +59,9 @@ pub const KEY_BYTES: usize = 32;
 /// until the witness has used the new key itself.
 const WITNESS_TRIED_EVERY: u64 = 3;
 
+/// A running member keeps this many old keys of unfinished key changes.
+const EARLIER_KEYS_MAX: usize = 8;
+
 /// This many accepted datagrams are remembered for each sender. They serve to recognise a datagram
 /// that the network delivers twice.
 const RECENT_MAX: usize = 64;
@@ -84,10 +88,11 @@ pub struct MemberIdentity {
     pub arrivals: BTreeMap<NodeId, u64>,
 }
 
-/// A member's identity with the old keys. Those keys are valid only until `change` is finished.
+/// A member's identities with the old keys, newest first. Those keys are valid only until `change`
+/// is finished.
 #[derive(Debug)]
 pub struct EarlierIdentity {
-    identity: MemberIdentity,
+    identities: Vec<MemberIdentity>,
     change: Arc<KeyChange>,
 }
 
@@ -126,7 +131,27 @@ impl MemberIdentity {
     /// Adds the identity with the old keys, which stay valid while `change` is in progress.
     #[must_use]
     pub fn changed(self, before: Self, change: Arc<KeyChange>) -> Self {
-        Self { earlier: Some(Arc::new(EarlierIdentity { identity: before, change })), ..self }
+        let earlier = EarlierIdentity { identities: vec![before], change };
+        Self { earlier: Some(Arc::new(earlier)), ..self }
+    }
+
+    /// Returns this identity, followed by the earlier ones that are still valid.
+    fn valid(&self) -> impl Iterator<Item = &Self> {
+        let earlier = self.earlier.iter().filter(|earlier| earlier.change.under_way());
+        std::iter::once(self).chain(earlier.flat_map(|earlier| &earlier.identities))
+    }
+
+    /// Prepares this identity to replace `running`. Other members may be using any of its keys, so
+    /// they all stay valid until the key change is finished.
+    fn after(self, running: &Self) -> Self {
+        let earlier = self.earlier.as_ref().map(|earlier| {
+            let old = earlier.identities.iter().chain(running.valid());
+            let mut identities = Vec::from_iter(old.map(|it| Self { earlier: None, ..it.clone() }));
+            identities.dedup_by(|a, b| a.witness_key == b.witness_key);
+            identities.truncate(EARLIER_KEYS_MAX);
+            Arc::new(EarlierIdentity { identities, change: Arc::clone(&earlier.change) })
+        });
+        Self { earlier, arrivals: running.arrivals.clone(), ..self }
     }
 
     fn key_between(&self, a: NodeId, b: NodeId) -> Option<&ClusterKey> {
@@ -135,13 +160,6 @@ impl MemberIdentity {
         } else {
             self.nodes_key.as_ref()
         }
-    }
-
-    /// Returns the old key for traffic between `a` and `b`, or `None` if no key change is in
-    /// progress.
-    fn earlier_between(&self, a: NodeId, b: NodeId) -> Option<&ClusterKey> {
-        let earlier = self.earlier.as_ref().filter(|earlier| earlier.change.under_way())?;
-        earlier.identity.key_between(a, b)
     }
 }
 
@@ -169,8 +187,8 @@ pub enum Rejected {
     Misaddressed,
     #[error(
         "sealed with a wrong key, or altered: repeat `havre cluster join` on the sender, or switch \
-         the sender off if it was removed or replaced; a new machine causes this \
-         briefly while it joins"
+         the sender off if it was removed or replaced; a new machine or a key change causes this \
+         briefly"
     )]
     Seal,
     /// The datagram was already received, or is too old for the anti-replay window.
@@ -218,22 +236,22 @@ pub struct Sealer {
     counter: u64,
     /// The number of datagrams sealed for the witness.
     to_witness: u64,
-    /// The keys of this run. The first flag of the index is true for traffic with the witness. The
-    /// second flag is true for a key that is derived from the old cluster key.
-    own_keys: BTreeMap<(bool, bool), LessSafeKey>,
+    /// The keys of this run. The flag of the index is true for traffic with the witness. The number
+    /// is the age of the cluster key, which is 0 for the current one.
+    own_keys: BTreeMap<(bool, usize), LessSafeKey>,
     heard: BTreeMap<NodeId, SenderSession>,
 }
 
-/// A sender's key that this receiver sees for the first time. The flag is true if the key is
-/// derived from the current cluster key.
-type NewKey = (LessSafeKey, bool);
+/// A sender's key that this receiver sees for the first time, and the cluster key from which it is
+/// derived.
+type NewKey = (LessSafeKey, ClusterKey);
 
 #[derive(Debug)]
 struct SenderSession {
     run: u64,
     key: LessSafeKey,
-    /// Whether the sender has used the current cluster key.
-    renewed: bool,
+    /// The newest cluster key that the sender has used.
+    master: ClusterKey,
     window: ReplayWindow,
     /// The newest protocol version that the sender supports.
     newest: u8,
@@ -267,6 +285,14 @@ impl Sealer {
         let identity = self.identity.clone().with_arrivals(cluster);
         let before = std::mem::replace(&mut self.identity, identity).arrivals;
         self.heard.retain(|member, _| before.get(member) == self.identity.arrivals.get(member));
+    }
+
+    /// Continues with the keys of a bundle that was installed while this member runs.
+    pub(crate) fn switch_keys(&mut self, installed: MemberIdentity) {
+        if installed.witness_key != self.identity.witness_key {
+            self.identity = installed.after(&self.identity);
+            self.own_keys.clear();
+        }
     }
 
     pub(crate) const fn run(&self) -> u64 {
@@ -324,19 +350,17 @@ impl Sealer {
             newest: self.ours.newest,
             ..DatagramHeader::new(self.identity.cluster, from, to, self.run, self.counter)
         };
-        let earlier = self.identity.earlier_between(from, to).filter(|_| !self.has_renewed(to));
         self.to_witness += u64::from(to == NodeId::WITNESS);
         // Try the new key on the witness from time to time. The witness only replies, so it would
         // never use the new key first. It may also have stopped accepting the old key.
         let tried = to == NodeId::WITNESS && self.to_witness.is_multiple_of(WITNESS_TRIED_EVERY);
-        let earlier = earlier.filter(|_| !tried);
-        let kind = (to == NodeId::WITNESS, earlier.is_some());
-        let master = earlier.or_else(|| self.identity.key_between(from, to));
-        let master = master.expect("a witness never writes to a witness");
+        let usable = self.keys_with(to).take(if tried { 1 } else { usize::MAX });
+        let (age, master) = usable.enumerate().last().expect("a witness never writes to a witness");
+        let master = master.clone();
         let key = self
             .own_keys
-            .entry(kind)
-            .or_insert_with(|| self.identity.run_key(master, from, self.run));
+            .entry((to == NodeId::WITNESS, age))
+            .or_insert_with(|| self.identity.run_key(&master, from, self.run));
         let clear = header.encode();
         let mut datagram = Vec::with_capacity(HEADER_BYTES + content.len() + 16);
         datagram.extend_from_slice(&clear);
@@ -396,32 +420,23 @@ impl Sealer {
             content.truncate(length);
             Some(content)
         };
-        let (from, me) = (header.from, self.identity.node);
-        let present = self.identity.key_between(from, me).ok_or(Rejected::Misaddressed)?;
-        let earlier = self.identity.earlier_between(from, me).filter(|_| !self.has_renewed(from));
-        let known = self.heard.get(&from).filter(|heard| heard.run == header.run);
-        if let Some(known) = known.filter(|known| known.renewed || earlier.is_some()) {
-            match open(&known.key) {
-                Some(content) => return Ok((content, None)),
-                None if known.renewed => return Err(Rejected::Seal),
-                None => {}
+        let known = self.heard.get(&header.from).filter(|heard| heard.run == header.run);
+        let opened = self.keys_with(header.from).find_map(|master| {
+            if let Some(known) = known.filter(|known| known.master == *master) {
+                return Some((open(&known.key)?, None));
             }
-        }
-        for (master, is_present) in [(Some(present), true), (earlier, false)] {
-            let Some(key) = master.map(|master| self.identity.run_key(master, from, header.run))
-            else {
-                continue;
-            };
-            if let Some(content) = open(&key) {
-                return Ok((content, Some((key, is_present))));
-            }
-        }
-        Err(Rejected::Seal)
+            let key = self.identity.run_key(master, header.from, header.run);
+            Some((open(&key)?, Some((key, master.clone()))))
+        });
+        opened.ok_or(Rejected::Seal)
     }
 
-    /// Returns whether a member has shown that it has the current cluster key.
-    fn has_renewed(&self, member: NodeId) -> bool {
-        self.heard.get(&member).is_some_and(|heard| heard.renewed)
+    /// Returns the cluster keys that are valid for traffic with `member`, newest first. A key that
+    /// is older than one that the member has used is no longer valid.
+    fn keys_with(&self, member: NodeId) -> impl Iterator<Item = &ClusterKey> {
+        let (used, mut is_past) = (self.heard.get(&member).map(|heard| &heard.master), false);
+        let keys = self.identity.valid().filter_map(move |it| it.key_between(it.node, member));
+        keys.take_while(move |key| !std::mem::replace(&mut is_past, Some(*key) == used))
     }
 
     /// Returns the sender that a datagram's header names. Returns `None` if the datagram is
@@ -444,15 +459,15 @@ impl Sealer {
                 return Err(Rejected::Replayed);
             }
             heard.newest = header.newest;
-            if let Some((key, renewed)) = key {
-                (heard.key, heard.renewed) = (key, renewed);
+            if let Some(new) = key {
+                (heard.key, heard.master) = new;
             }
             return Ok(());
         }
-        let (key, renewed) = key.expect("the key of a new run is new");
+        let (key, master) = key.expect("the key of a new run is new");
         let (window, newest) = (ReplayWindow::starting_at(header.counter), header.newest);
         let recent = VecDeque::new();
-        let heard = SenderSession { run: header.run, key, renewed, window, newest, recent };
+        let heard = SenderSession { run: header.run, key, master, window, newest, recent };
         self.heard.insert(header.from, heard);
         Ok(())
     }

@@ -369,6 +369,10 @@ where
                 self.next_witness = identity.map(|it| Sealer::new(it, self.sealer.run()));
                 true
             }
+            Some(InboxMessage::SwitchKeys(identity)) => {
+                self.sealer.switch_keys(*identity);
+                true
+            }
             Some(InboxMessage::Volume { module, event }) => {
                 self.step(now, NodeInput::Volume { module, event });
                 true

@@ -31,7 +31,7 @@ use havre_core::{
     time::Instant,
 };
 use tokio::{runtime::LocalOptions, sync::mpsc};
-use tracing::info;
+use tracing::{error, info};
 
 pub use self::end::STOP_TIMEOUT;
 use self::{
@@ -336,10 +336,9 @@ async fn start_agent<P: Platform>(
             reporter.report(&Event { module: None, kind });
         }
     });
-    let watched = Rc::new(membership.stream_security()?);
-    tokio::task::spawn_local(expiry::keep(watched, Arc::downgrade(&reporter)));
     tokio::task::spawn_local(bandwidth::keep());
     let links = PeerLinks::start(membership.clone(), peers.clone(), membership.stream_security()?);
+    tokio::task::spawn_local(expiry::keep(links.certificates(), Arc::downgrade(&reporter)));
     let context = DaemonContext {
         state_dir: state_dir.to_owned(),
         membership: membership.clone(),
@@ -381,8 +380,8 @@ fn report_ignored_settings(reporter: &Reporter, modules: &BTreeMap<ModuleId, Ins
     }
 }
 
-/// Handles requests to reload the modules and those of membership changes, until the daemon is
-/// asked to stop.
+/// Handles reloads of the modules, membership changes and renewals, until the daemon is asked to
+/// stop.
 async fn attend<P: Platform>(
     platform: &P,
     mut reloads: mpsc::UnboundedReceiver<Reload>,
@@ -390,6 +389,7 @@ async fn attend<P: Platform>(
     live: &mut RunningModules<P::Os>,
     services: &mut DaemonServices,
 ) {
+    let mut renewals = cluster::change::renewals(vec![cluster::path_in(&live.state_dir)]);
     // Errors of `send` are ignored, because the caller may no longer be waiting.
     let work = async {
         loop {
@@ -408,6 +408,11 @@ async fn attend<P: Platform>(
                         drop(reply.send(live.precopy(module, command).await));
                     }
                 },
+                Some(installed) = renewals.recv() => {
+                    if let Err(error) = renew(platform, installed, live, services).await {
+                        error!("cannot use the renewed certificates: {error:#}");
+                    }
+                }
                 module = live.next_abandoned() => drop(live.end_incoming(module).await),
                 Some(reply) = reloads.recv() => drop(reply.send(live.change().await)),
             }
@@ -418,6 +423,19 @@ async fn attend<P: Platform>(
         () = work => {}
         () = watch(platform) => unreachable!("it never returns"),
     }
+}
+
+async fn renew<P: Platform>(
+    platform: &P,
+    installed: ClusterMembership,
+    live: &mut RunningModules<P::Os>,
+    services: &mut DaemonServices,
+) -> Result<()> {
+    if live.renew(installed)? {
+        services.restart(platform, &live.membership).await?;
+        info!("the renewed certificates are in use");
+    }
+    Ok(())
 }
 
 /// Sends keep-alive notifications to the service manager forever.

@@ -29,7 +29,7 @@ use tracing::{debug, trace, warn};
 
 use crate::{
     network::seal::{
-        Rejected, Sealer,
+        MemberIdentity, Rejected, Sealer,
         gate::{GateOutcome, MemberDirectory, RunGate},
         notice,
     },
@@ -78,6 +78,11 @@ pub trait WitnessOs: 'static {
 
     /// Replaces the layout of a cluster durably. After a failure, the old layout stays.
     async fn store_layout(&self, _cluster: ClusterId, _layout: ClusterLayout) {}
+
+    /// Waits until new keys are installed for a cluster. The future may be dropped at any time.
+    async fn next_keys(&self) -> MemberIdentity {
+        std::future::pending().await
+    }
 
     /// Returns whether the last write succeeded.
     fn can_record(&self) -> bool {
@@ -164,6 +169,7 @@ pub async fn run<N: Net, O: WitnessOs>(
 enum WitnessWakeup {
     Recorded(OpId, bool),
     LayoutStored(ClusterId),
+    KeysInstalled(MemberIdentity),
     Datagram(Datagram),
     Time,
 }
@@ -180,6 +186,11 @@ impl<N: Net, O: WitnessOs> WitnessProcess<N, O> {
                     (self.clusters.get_mut(&cluster), self.os.layout(cluster))
                 {
                     sealer.switch_layout(&layout);
+                }
+            }
+            WitnessWakeup::KeysInstalled(identity) => {
+                if let Some((sealer, _)) = self.clusters.get_mut(&identity.cluster) {
+                    sealer.switch_keys(identity);
                 }
             }
             WitnessWakeup::Time => {}
@@ -214,6 +225,7 @@ impl<N: Net, O: WitnessOs> WitnessProcess<N, O> {
                 },
             },
             Some(Ok(cluster)) = self.layouts.join_next() => WitnessWakeup::LayoutStored(cluster),
+            identity = os.next_keys() => WitnessWakeup::KeysInstalled(identity),
             datagram = self.net.receive() => WitnessWakeup::Datagram(datagram),
             () = os.sleep_until(deadline.unwrap_or(Instant::FAR_FUTURE)), if deadline.is_some() => {
                 WitnessWakeup::Time

@@ -12,6 +12,7 @@ use std::{
 
 use anyhow::{Context as _, Result};
 use havre_core::ids::{LinkId, ModuleId, NodeId};
+use tokio::sync::watch;
 
 use super::{bandwidth, stream::ConnectionSecurity};
 use crate::{
@@ -62,7 +63,7 @@ pub struct PeerLinks(Rc<RefCell<LayoutLinks>>);
 struct LayoutLinks {
     membership: ClusterMembership,
     peers: Peers,
-    security: StreamSecurity,
+    security: watch::Sender<StreamSecurity>,
     renewals: BTreeMap<ModuleId, LinkRenewal>,
 }
 
@@ -72,12 +73,21 @@ impl PeerLinks {
         peers: Peers,
         security: StreamSecurity,
     ) -> Self {
-        let renewals = BTreeMap::new();
+        let (security, renewals) = (watch::Sender::new(security), BTreeMap::new());
         Self(Rc::new(RefCell::new(LayoutLinks { membership, peers, security, renewals })))
     }
 
     pub(crate) fn peers(&self) -> Peers {
         self.0.borrow().peers.clone()
+    }
+
+    pub(crate) fn certificates(&self) -> watch::Receiver<StreamSecurity> {
+        self.0.borrow().security.subscribe()
+    }
+
+    /// Makes every link use these certificates for its next connection.
+    pub(crate) fn switch_certificates(&self, security: StreamSecurity) {
+        self.0.borrow().security.send_replace(security);
     }
 
     pub fn new(context: &DaemonContext) -> Self {
@@ -97,8 +107,9 @@ impl PeerLinks {
         security: StreamSecurity,
         modules: impl Iterator<Item = &'a InstalledModule>,
     ) {
+        self.switch_certificates(security);
         let mut links = self.0.borrow_mut();
-        (links.membership, links.security) = (membership, security);
+        links.membership = membership;
         for module in modules {
             // A module that has no link under the new layout is about to leave this node.
             let next = LinkRenewal::default();
@@ -132,13 +143,10 @@ impl LayoutLinks {
             (None, Some(link)) => self.whereabouts(peer.node, link, port),
             (peer, _) => (peer.unwrap_or([0; 4].into()), PeerAddresses::default()),
         };
+        let name = self.security.borrow().name_of(peer.node);
         let security = ConnectionSecurity::Tls {
-            client: self.security.client(),
-            server: self.security.server(),
-            peer: self
-                .security
-                .name_of(peer.node)
-                .context("cannot find the name of the other node")?,
+            certificates: self.security.subscribe(),
+            peer: name.context("cannot find the name of the other node")?,
             whereabouts: whereabouts.of_member(self.peers.clone(), peer.node),
             renewal,
             meter: module.config.rfs.as_ref().map(|_| bandwidth::meter_of(module.id)),

@@ -171,17 +171,6 @@ impl TargetConnection {
         }
     }
 
-    /// Accepts the certificates of the nodes that have joined since the link was made. The rest of
-    /// the link stays, because the target may be in sync.
-    pub(super) fn learn_members(&mut self) {
-        if let Some((PeerLink { security: ConnectionSecurity::Tls { server: newer, .. }, .. }, _)) =
-            self.renewed()
-            && let ConnectionSecurity::Tls { server, .. } = &mut self.security
-        {
-            *server = newer;
-        }
-    }
-
     fn renewed(&self) -> Option<(PeerLink, u64)> {
         let (listen, peer, security) = (self.address, self.expected, self.security.clone());
         PeerLink { listen, peer, security }.renewed()

@@ -80,7 +80,6 @@ impl PrecopyThread {
     ) {
         let (sender, connections) = sync_channel(1);
         let name = ServerName::try_from(certificate_name.to_owned()).ok();
-        listener.learn_members();
         listener.precopy = name.map(|name| PrecopyTarget { name, pass: sender });
         let running = Arc::new(Mutex::new(PassReport::Running { bytes: 0 }));
         let report = Arc::downgrade(self.report.insert(running));

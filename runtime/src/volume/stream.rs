@@ -29,6 +29,7 @@ use rustls::{
     server::{ParsedCertificate, ServerConnectionData},
 };
 use socket2::{Domain, Socket, TcpKeepalive, Type};
+use tokio::sync::watch;
 
 use crate::{
     network::transport::tls,
@@ -72,11 +73,9 @@ pub enum ConnectionSecurity {
     Plain,
     /// TLS 1.3 with mutual authentication.
     Tls {
-        /// The configuration for outgoing connections, which presents this node's certificate.
-        client: Arc<rustls::ClientConfig>,
-        /// The configuration for incoming connections, which presents this node's certificate and
-        /// requires the peer's.
-        server: Arc<rustls::ServerConfig>,
+        /// This node's certificate and the CAs that it trusts. Each new connection reads them,
+        /// because a renewal or a membership change may have replaced them.
+        certificates: watch::Receiver<tls::StreamSecurity>,
         /// The name that the peer's certificate must carry.
         peer: ServerName<'static>,
         /// The current addresses of the peer, if its address can change.
@@ -151,8 +150,8 @@ impl StreamConnection {
         };
         let session = match security {
             ConnectionSecurity::Plain => StreamSession::Plain,
-            ConnectionSecurity::Tls { client, peer, .. } => {
-                let tls = ClientConnection::new(Arc::clone(client), peer.clone())
+            ConnectionSecurity::Tls { certificates, peer, .. } => {
+                let tls = ClientConnection::new(certificates.borrow().client(), peer.clone())
                     .map_err(io::Error::other)?;
                 StreamSession::Client(Box::new(tls))
             }
@@ -165,13 +164,13 @@ impl StreamConnection {
         socket.set_nonblocking(true)?;
         let session = match security {
             ConnectionSecurity::Plain => StreamSession::Plain,
-            ConnectionSecurity::Tls { server, peer, whereabouts, .. } => {
+            ConnectionSecurity::Tls { certificates, peer, whereabouts, .. } => {
                 // Reject a cloned machine. It has the peer's certificate, so its stream would
                 // otherwise replace the real peer's stream.
                 if whereabouts.is_refused(socket.peer_addr()?.ip()) {
                     return Err(io::Error::other("a second machine claims to be the other node"));
                 }
-                let mut server = rustls::ServerConfig::clone(server);
+                let mut server = Arc::unwrap_or_clone(certificates.borrow().server());
                 server.max_fragment_size = Some(RECORD_BYTES);
                 let tls = ServerConnection::new(Arc::new(server)).map_err(io::Error::other)?;
                 StreamSession::Server {

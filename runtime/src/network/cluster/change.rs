@@ -2,7 +2,7 @@
 //!
 //! A member that installs new keys keeps the old keys, and uses them with members that do not have
 //! the new keys yet. The key change lasts until an administrator finishes it on each machine. A
-//! running daemon detects the end by polling the membership file.
+//! running daemon or witness detects the beginning and the end by polling the membership file.
 
 use std::{
     path::{Path, PathBuf},
@@ -14,9 +14,10 @@ use std::{
     time::Duration,
 };
 
+use tokio::sync::mpsc;
 use tracing::warn;
 
-use super::{Bundle, ClusterError, read_bundle};
+use super::{Bundle, ClusterError, ClusterMembership, read_bundle};
 use crate::{
     network::{redacted::Redacted, seal::ClusterKey},
     system::store::write_private,
@@ -77,6 +78,45 @@ fn watch(file: PathBuf, finished: Weak<AtomicBool>) {
     if let Err(error) = thread::Builder::new().name("keys".to_owned()).spawn(look) {
         warn!(%error, "cannot start the thread that waits for the end of the key change: the old \
             keys stay valid until this process restarts");
+    }
+}
+
+/// Reports the membership in each of `files`, once at the start and then after each renewal, until
+/// the receiver is dropped.
+pub(crate) fn renewals(files: Vec<PathBuf>) -> mpsc::UnboundedReceiver<ClusterMembership> {
+    let (sender, receiver) = mpsc::unbounded_channel();
+    let mut files = Vec::from_iter(files.into_iter().map(|file| (file, String::new())));
+    let look = move || {
+        while !sender.is_closed() {
+            for (file, reported) in &mut files {
+                // Every renewal replaces the certificate.
+                if read_bundle(file).is_ok_and(|bundle| bundle.certificate != *reported)
+                    && let Ok(installed) = ClusterMembership::read(file)
+                {
+                    reported.clone_from(&installed.bundle.certificate);
+                    let _ = sender.send(installed);
+                }
+            }
+            thread::sleep(POLL_PERIOD);
+        }
+    };
+    if let Err(error) = thread::Builder::new().name("renewals".to_owned()).spawn(look) {
+        warn!(%error, "cannot start the thread that waits for new keys: restart this process \
+            after a renewal");
+    }
+    receiver
+}
+
+impl ClusterMembership {
+    /// Returns this membership with the keys and certificates of `installed`. Returns `None` if
+    /// they are the same, or if `installed` belongs to another member or cluster.
+    pub(crate) fn renewed_by(&self, installed: Self) -> Option<Self> {
+        let is_renewal = (installed.cluster(), installed.name()) == (self.cluster(), self.name())
+            && installed.bundle.certificate != self.bundle.certificate;
+        // The layout stays, because only a membership change may switch it.
+        let Bundle { cluster_xml, layout, .. } = self.bundle.clone();
+        let bundle = Bundle { cluster_xml, layout, ..installed.bundle };
+        is_renewal.then(|| Self { bundle, change: installed.change, ..self.clone() })
     }
 }
 

@@ -241,6 +241,41 @@ fn members_understand_each_other_at_every_step_of_a_change_of_keys() {
     }
 }
 
+#[test]
+fn running_members_understand_each_other_whichever_renewals_they_have_skipped() {
+    for takes_first in 0..4 {
+        for order in [[1, 2], [2, 1]] {
+            let old = new_cluster();
+            let site = Site::new(&old);
+            let mut running = site.sealers();
+            let mut join = |member: usize, new: &NewCluster| {
+                let bundle = member.checked_sub(1).map_or(new.own.bundle(), |it| &new.others[it]);
+                site.join(member, &ClusterMembership::of(bundle.clone()).expect("good"));
+                let installed = ClusterMembership::load(&site.state(member)).expect("installed");
+                running[member].switch_keys(installed.identity());
+                assert_eq!(rejected_pairs(&mut running), [], "{takes_first} {order:?} {member}");
+            };
+            let [first, second] = [1, 2].map(|it| renew_keys(&old.own, NOW_MS + it).expect("good"));
+            join(0, &first);
+            (1..3).filter(|member| takes_first & member != 0).for_each(|it| join(it, &first));
+            join(0, &second);
+            order.into_iter().for_each(|member| join(member, &second));
+        }
+    }
+}
+
+#[test]
+fn a_running_member_takes_no_keys_of_another_cluster_or_member() {
+    let made = new_cluster();
+    let renewed = renew_keys(&made.own, NOW_MS + 1).expect("randomness");
+    let node2 = ClusterMembership::of(renewed.others[0].clone()).expect("good");
+    for other in [made.own.clone(), node2, new_cluster().own] {
+        assert!(made.own.renewed_by(other).is_none());
+    }
+    let taken = made.own.renewed_by(renewed.own.clone()).expect("a renewal");
+    assert_eq!(taken.bundle(), renewed.own.bundle());
+}
+
 #[cfg(unix)]
 #[test]
 fn checking_for_a_key_change_does_not_wait_for_a_slow_disk() {

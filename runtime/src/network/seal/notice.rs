@@ -90,7 +90,7 @@ impl Sealer {
             &octets(addresses.duplicate),
         ]
         .concat();
-        self.notice_keys(to).map(|key| [&body[..], mac(key, &body).as_bytes()].concat()).collect()
+        self.keys_with(to).map(|key| [&body[..], mac(key, &body).as_bytes()].concat()).collect()
     }
 
     /// Authenticates and decodes a notice. Never panics, whatever the input.
@@ -104,7 +104,7 @@ impl Sealer {
         }
         let (body, tag) = datagram.split_at(BODY_BYTES);
         // Comparing a `Hash` takes constant time.
-        if !self.notice_keys(from).any(|key| mac(key, body) == *tag) {
+        if !self.keys_with(from).any(|key| mac(key, body) == *tag) {
             return Err(Rejected::Seal);
         }
         let [run, value] = [16, 24].map(|at| u64::from_be_bytes(field(body, at)));
@@ -119,13 +119,6 @@ impl Sealer {
             _ => return Err(Rejected::Malformed),
         };
         Ok(ReceivedNotice { from, run, notice })
-    }
-
-    fn notice_keys(&self, member: NodeId) -> impl Iterator<Item = &ClusterKey> {
-        let me = self.identity.node;
-        let earlier = self.identity.earlier_between(me, member);
-        let earlier = earlier.filter(|_| !self.has_renewed(member));
-        self.identity.key_between(me, member).into_iter().chain(earlier)
     }
 }
 

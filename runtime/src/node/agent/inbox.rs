@@ -13,6 +13,8 @@ use havre_core::{
 use thiserror::Error;
 use tokio::sync::{mpsc, oneshot, watch};
 
+use crate::network::seal::MemberIdentity;
+
 /// The agent has exited because the daemon is stopping.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("the daemon is stopping")]
@@ -28,6 +30,7 @@ pub(super) enum InboxMessage {
     Send { to: NodeId, message: Message },
     Subscribe(ReconfigurationSink),
     ExpectWitness(Option<Box<ClusterConfig>>),
+    SwitchKeys(Box<MemberIdentity>),
     Stop,
 }
 
@@ -122,6 +125,11 @@ impl Inbox {
     /// Exchanges the messages of a membership change with the witness of this layout too.
     pub(crate) fn expect_witness(&self, layout: Option<ClusterConfig>) {
         let _ = self.sender.send(InboxMessage::ExpectWitness(layout.map(Box::new)));
+    }
+
+    /// Seals and opens datagrams with the keys of a renewal.
+    pub(crate) fn switch_keys(&self, identity: MemberIdentity) {
+        let _ = self.sender.send(InboxMessage::SwitchKeys(Box::new(identity)));
     }
 
     /// Returns the messages of membership changes that arrive from now on. If more than `limit` are

@@ -143,11 +143,22 @@ impl<O: Os> RunningModules<O> {
                     *old = new;
                 }
             }
+            self.inbox.switch_keys(membership.identity());
             self.membership = membership.clone();
         }
         let state_dir = self.state_dir.clone();
         on_a_thread(move || super::layout::retire_moved_modules(&state_dir, &membership)).await?;
         Ok(self.change().await?)
+    }
+
+    /// Makes the node use the keys and certificates of `installed`. Returns whether they are new.
+    /// Open streams stay, so replication is not interrupted.
+    pub(super) fn renew(&mut self, installed: ClusterMembership) -> anyhow::Result<bool> {
+        let Some(renewed) = self.membership.renewed_by(installed) else { return Ok(false) };
+        self.links.switch_certificates(renewed.stream_security()?);
+        self.inbox.switch_keys(renewed.identity());
+        self.membership = renewed;
+        Ok(true)
     }
 
     async fn configure(&mut self, module: InstalledModule) -> Result<(), ReloadError> {

@@ -1,5 +1,5 @@
 //! Runs the daemon's API and its console, each on a thread of its own. Both start again after a
-//! membership change, so that they use the new addresses and certificates.
+//! membership change or a renewal, so that they use the new addresses and certificates.
 
 use std::{fs, sync::Arc};
 

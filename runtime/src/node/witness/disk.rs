@@ -19,12 +19,14 @@ use havre_core::{
     reconfiguration::LayoutRecord,
     time::Instant,
 };
+use tokio::sync::mpsc;
 use tracing::error;
 
 use super::{WitnessKey, WitnessOs};
 use crate::{
     network::{
         cluster::{ClusterError, ClusterMembership, change, layout},
+        seal::MemberIdentity,
         transport::{names::HostNames, udp::literal},
     },
     system::store::{Store, StoreError, create_private_dir, hand_over, write_private},
@@ -43,6 +45,7 @@ pub struct DiskWitness<C> {
     state_dir: PathBuf,
     configs: RefCell<BTreeMap<ClusterId, ClusterConfig>>,
     names: HostNames,
+    renewals: RefCell<mpsc::UnboundedReceiver<ClusterMembership>>,
 }
 
 impl<C: Fn() -> Instant + 'static> DiskWitness<C> {
@@ -58,8 +61,9 @@ impl<C: Fn() -> Instant + 'static> DiskWitness<C> {
         let served = clusters(state_dir).unwrap_or_default();
         let configs = served.iter().map(|own| (own.cluster(), own.config().clone())).collect();
         let names = HostNames::default();
+        let renewals = RefCell::new(change::renewals(bundles(state_dir).unwrap_or_default()));
         let (state_dir, configs) = (state_dir.to_owned(), RefCell::new(configs));
-        Ok(Self { store, clock, can_record: Cell::new(true), state_dir, configs, names })
+        Ok(Self { store, clock, can_record: Cell::new(true), state_dir, configs, names, renewals })
     }
 
     /// Writes a test record periodically, forever. Otherwise, a failed disk would be noticed only
@@ -117,6 +121,13 @@ impl<C: Fn() -> Instant + 'static> WitnessOs for DiskWitness<C> {
         match crate::node::server::on_a_thread(move || layout::store_in(&file, record)).await {
             Ok(()) => drop(self.configs.borrow_mut().insert(cluster, layout.0)),
             Err(error) => error!(%error, "the witness cannot store a membership change"),
+        }
+    }
+
+    async fn next_keys(&self) -> MemberIdentity {
+        match std::future::poll_fn(|context| self.renewals.borrow_mut().poll_recv(context)).await {
+            Some(installed) => installed.identity(),
+            None => std::future::pending().await,
         }
     }
 

@@ -3,14 +3,12 @@
 use std::{net::TcpListener, time::Instant};
 
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
-use rustls::{
-    RootCertStore,
-    pki_types::{CertificateDer, PrivateKeyDer},
-    server::WebPkiClientVerifier,
-};
 
 use super::*;
-use crate::volume::testkit::{WAIT_LIMIT, until};
+use crate::{
+    network::redacted::Redacted,
+    volume::testkit::{WAIT_LIMIT, until},
+};
 
 struct TestCa(CertifiedIssuer<'static, KeyPair>);
 
@@ -26,35 +24,12 @@ impl TestCa {
     fn security(&self, name: &str, peer: &str) -> ConnectionSecurity {
         let key = KeyPair::generate().expect("a key");
         let params = CertificateParams::new(vec![name.to_owned()]).expect("a name");
-        let chain: Vec<CertificateDer<'static>> =
-            vec![params.signed_by(&key, &self.0).expect("signed").der().clone()];
-        let key = || PrivateKeyDer::try_from(key.serialize_der()).expect("a private key");
-        let mut roots = RootCertStore::empty();
-        roots.add(self.0.der().clone()).expect("a root");
-        let provider = Arc::new(crate::network::transport::tls::ring_provider());
-        let versions = &[&rustls::version::TLS13];
-        let client = rustls::ClientConfig::builder_with_provider(Arc::clone(&provider))
-            .with_protocol_versions(versions)
-            .expect("TLS 1.3")
-            .with_root_certificates(roots.clone())
-            .with_client_auth_cert(chain.clone(), key())
-            .expect("a client");
-        let verifier =
-            WebPkiClientVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider))
-                .build()
-                .expect("a verifier");
-        let server = rustls::ServerConfig::builder_with_provider(provider)
-            .with_protocol_versions(versions)
-            .expect("TLS 1.3")
-            .with_client_cert_verifier(verifier)
-            .with_single_cert(chain, key())
-            .expect("a server");
-        let peer = ServerName::try_from(peer.to_owned()).expect("a name");
-        let (client, server) = (Arc::new(client), Arc::new(server));
+        let own = params.signed_by(&key, &self.0).expect("signed").pem();
+        let key = Redacted::new(key.serialize_pem());
+        let security = tls::StreamSecurity::new(&self.0.pem(), &own, &key, Vec::new(), name);
         ConnectionSecurity::Tls {
-            client,
-            server,
-            peer,
+            certificates: watch::channel(security.expect("good")).1,
+            peer: ServerName::try_from(peer.to_owned()).expect("a name"),
             whereabouts: PeerAddresses::default(),
             renewal: Default::default(),
             meter: None,
