@@ -5,6 +5,7 @@
 //! - `hosts` checks that the request is addressed to this node.
 //! - `guard` checks the session (see `sessions`) or password, and the role. For a command, it also
 //!   rejects forged and repeated requests.
+//! - `revocation` checks the role again when the body has arrived.
 //!
 //! `signin` creates a session from a password. `passwords` checks that password against the local
 //! `accounts` or an LDAP `directory`. `provider` creates a session by single sign-on.
@@ -27,6 +28,7 @@ mod passwords;
 mod people;
 pub mod provider;
 mod refusals;
+mod revocation;
 pub(crate) mod secrets;
 mod sessions;
 mod signin;

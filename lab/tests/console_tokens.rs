@@ -1,7 +1,11 @@
 //! Tests API tokens and sign-in by OpenID Connect. The identity provider is the npm package
 //! `oidc-provider`, which listens on the loopback interface of the first node.
 
-use std::{fs, process::Command};
+use std::{
+    fs,
+    io::{BufRead, BufReader, Write},
+    process::{Command, Stdio},
+};
 
 use serde_json::Value;
 
@@ -51,6 +55,7 @@ fn tokens_and_single_sign_on_grant_their_role_until_they_are_withdrawn() {
     let site = ConsoleSite::start();
     let page = site.open(0, "/people");
     a_token_works_on_every_node_until_it_is_revoked(&site, &page);
+    a_request_fails_if_its_caller_is_revoked_before_the_body_ends(&site);
     the_provider_is_configured_in_the_browser(&site, &page);
     groups_grant_roles_and_the_provider_unlocks_a_session(&site);
 }
@@ -103,6 +108,31 @@ fn a_token_works_on_every_node_until_it_is_revoked(site: &ConsoleSite, page: &Ta
     page.go(page.eval("location.href").as_str().expect("a URL"));
     page.wait_for("#tokens");
     assert_eq!(page.eval("document.body.textContent.includes('havre_')"), false);
+}
+
+fn a_request_fails_if_its_caller_is_revoked_before_the_body_ends(site: &ConsoleSite) {
+    let token = havre(site, 0, "console token add slow --role admin");
+    let password = site.pair.cluster.add_account("eve", "admin").expect("an account");
+    for (credential, revocation) in [
+        (format!("-Hauthorization: Bearer {}", token.trim()), "console token revoke slow"),
+        (format!("-ueve:{password}"), "console remove eve"),
+    ] {
+        let mut curl = Command::new("curl");
+        curl.args(["-skv", "--noproxy", "*", "-m60", "-XPOST", "-T-", "-w%{http_code}"]);
+        curl.args([&credential, "-Hcontent-type: application/json", "-Hexpect: 100-continue"]);
+        curl.args(["--expect100-timeout", "60", &site.url(0, "/api/v1/tokens/add")]);
+        curl.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut curl = site.pair.cluster.lab().as_client(|| curl.spawn()).expect("curl starts");
+        // The console asks for the body after it has accepted the caller.
+        let mut said = BufReader::new(curl.stderr.take().expect("piped")).lines();
+        assert!(said.any(|line| line.expect("text").contains("100 Continue")));
+        havre(site, 0, revocation);
+        let body = br#"{"name":"afterwards","role":"admin"}"#;
+        curl.stdin.take().expect("piped").write_all(body).expect("curl reads");
+        let reply = curl.wait_with_output().expect("curl ends").stdout;
+        assert!(reply.ends_with(b"401"), "{}", String::from_utf8_lossy(&reply));
+        assert!(!havre(site, 0, "console token list").contains("afterwards"));
+    }
 }
 
 /// Starts the provider, and returns its certificate. The browser's machine reaches the provider at

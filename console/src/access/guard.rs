@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use axum::{
     Extension,
+    body::Body,
     extract::{Request, State},
     http::{
         HeaderMap, HeaderValue, Method, StatusCode,
@@ -25,6 +26,7 @@ use super::{
     AccessError, hosts,
     listener::places::{ConnectionPlace, ConnectionStanding},
     passwords, refusals,
+    revocation::CallerCredential,
     sessions::{self, FoundSession},
     signin, tickets, tokens, words,
 };
@@ -71,7 +73,7 @@ pub(super) async fn check(
     request: Request,
     next: Next,
 ) -> Response {
-    let (mut head, body) = request.into_parts();
+    let (head, body) = request.into_parts();
     let language = Language::of(&head.headers);
     let found = sessions::of_request(&console, &head.headers);
     if found.is_some() {
@@ -86,20 +88,8 @@ pub(super) async fn check(
         }
         (RouteAudience::Page(_), None) => return without_session(&console, &head, language),
         (RouteAudience::Program(role), None) => {
-            match program(&console, &place, &head, role).await {
-                Ok((caller, role)) => {
-                    head.extensions.insert(caller.clone());
-                    head.extensions.insert(role);
-                    let (method, path) = (head.method.clone(), head.uri.path().to_owned());
-                    let response = next.run(Request::from_parts(head, body)).await;
-                    if response.status() == StatusCode::PAYLOAD_TOO_LARGE {
-                        return RefusedRequest::from(AccessError::TooLarge).into_response();
-                    }
-                    note_download(&console, &caller, (&method, &path), &response);
-                    return response;
-                }
-                Err(error) => return refuse_program(&head, error),
-            }
+            let served = for_program(&console, &place, role, (head.clone(), body), next).await;
+            return served.unwrap_or_else(|error| refuse_program(&head, error));
         }
         (RouteAudience::Page(needed) | RouteAudience::Program(needed), Some(found)) => {
             let (name, role) = (found.session.person.name.clone(), found.role);
@@ -112,6 +102,25 @@ pub(super) async fn check(
         }
     }
     next.run(Request::from_parts(head, body)).await
+}
+
+async fn for_program(
+    console: &Arc<Console>,
+    place: &ConnectionPlace,
+    needed: AccountRole,
+    (mut head, body): (Parts, Body),
+    next: Next,
+) -> Result<Response, AccessError> {
+    let (caller, role, credential) = program(console, place, &head, needed).await?;
+    head.extensions.insert(caller.clone());
+    head.extensions.insert(role);
+    let (method, path) = (head.method.clone(), head.uri.path().to_owned());
+    let response = credential.run(console, role, Request::from_parts(head, body), next).await?;
+    if response.status() == StatusCode::PAYLOAD_TOO_LARGE {
+        return Err(AccessError::TooLarge);
+    }
+    note_download(console, &caller, (&method, &path), &response);
+    Ok(response)
 }
 
 /// Logs the download of a file, because settings and packages may contain passwords.
@@ -193,7 +202,12 @@ async fn with_session(
     head.extensions.insert(with_other_consoles(visit.clone()));
     head.extensions.insert(visit.role);
     let (method, path) = (head.method.clone(), head.uri.path().to_owned());
-    let mut response = next.run(Request::from_parts(head, body)).await;
+    let session = CallerCredential::Session(found.id.clone());
+    let served = session.run(console, visit.role, Request::from_parts(head, body), next).await;
+    let mut response = match served {
+        Ok(response) => response,
+        Err(error) => return error.in_form(visit.language).into_response(),
+    };
     if response.status() == StatusCode::PAYLOAD_TOO_LARGE {
         return AccessError::TooLarge.in_form(visit.language).into_response();
     }
@@ -249,25 +263,25 @@ async fn program(
     place: &ConnectionPlace,
     head: &Parts,
     needed: AccountRole,
-) -> Result<(Caller, AccountRole), AccessError> {
+) -> Result<(Caller, AccountRole, CallerCredential), AccessError> {
     // Refuse browsers. If a browser has cached a password, it also sends that password with
     // requests that other sites trigger.
     if !head.method.is_safe() && is_from_browser(&head.headers) {
         return Err(AccessError::OtherOrigin);
     }
     let what = || format!("{} {}", head.method, head.uri.path());
-    let (name, role) = if let Some(token) = credentials(&head.headers, "bearer") {
+    let (name, role, credential) = if let Some(token) = credentials(&head.headers, "bearer") {
         let found = tokens::identify(&console.shared, token).map_err(AccessError::from);
         let found = found.inspect_err(|error| {
             refusals::note(console, "(unknown)", place.address, &what(), error);
         })?;
         // The prefix keeps a token apart from `root` and from an account.
-        (format!("token:{}", found.name), Some(found.role))
+        (format!("token:{}", found.name), Some(found.role), CallerCredential::Token(token.into()))
     } else {
         let (name, password) = basic(&head.headers).ok_or(AccessError::WrongPassword)?;
         let person = passwords::check_program(console, place, &name, &password).await?;
         let role = person.role(&console.shared);
-        (person.name, role)
+        (person.name.clone(), role, CallerCredential::Password(person))
     };
     place.raise(ConnectionStanding::Known);
     let Some(role) = role.filter(|role| *role >= needed) else {
@@ -275,7 +289,7 @@ async fn program(
         refusals::note(console, &name, place.address, &what(), &error);
         return Err(error);
     };
-    Ok((refusals::caller(&name, place.address), role))
+    Ok((refusals::caller(&name, place.address), role, credential))
 }
 
 /// Returns the credentials in the header `Authorization`, if it has the scheme `wanted`.
