@@ -176,10 +176,10 @@ impl AccessCommand {
             Self::Certificate { chain, key, .. } => {
                 let [chain, key] = [chain, key].map(|file| file.as_deref().map(read).transpose());
                 let files = chain?.zip(key?).map(|(chain, key)| CertificateFiles { chain, key });
-                (
-                    AccessChange::Certificate { files },
-                    "this node now uses the certificate".to_owned(),
-                )
+                let used = files
+                    .as_ref()
+                    .map_or("a certificate from the console's CA", |_| "the certificate");
+                (AccessChange::Certificate { files }, format!("this node now uses {used}"))
             }
         };
         make(client, &change).await?;

@@ -36,6 +36,8 @@ const INSTALLED_RECORD: &str = "installed-certificate";
 const UNJOINED_RECORD: &str = "unjoined-authority";
 const DAY_MS: u64 = 86_400_000;
 const RENEW_BEFORE_MS: u64 = 60 * DAY_MS;
+/// A certificate that was issued a moment ago is accepted if this node's clock lags by this much.
+const CLOCK_LAG_MS_MAX: u64 = 600_000;
 /// How often the certificate is checked. The period is short, because the clock may be set after
 /// the daemon has started.
 const REVIEW_PERIOD: Duration = Duration::from_secs(600);
@@ -97,6 +99,22 @@ impl ShownCertificate {
 
     pub(super) fn is_from(&self, authority: &ConsoleCa) -> bool {
         self.issuer.ends_with(&authority.name)
+    }
+
+    /// Refuses a certificate that every browser would refuse, whatever its names and its CA.
+    fn check_usable(&self, now: u64) -> Result<(), CertificateError> {
+        let (_, parsed) = x509_parser::parse_x509_certificate(&self.der)
+            .map_err(|_| CertificateError::BadEncoding)?;
+        let purposes = parsed.extended_key_usage().map_err(|_| CertificateError::BadEncoding)?;
+        if self.ends_ms <= now {
+            Err(CertificateError::Expired)
+        } else if self.begins_ms > now + CLOCK_LAG_MS_MAX {
+            Err(CertificateError::NotValidYet)
+        } else if purposes.is_some_and(|it| !it.value.server_auth && !it.value.any) {
+            Err(CertificateError::InvalidPurpose)
+        } else {
+            Ok(())
+        }
     }
 
     fn will_do(&self, authority: &ConsoleCa, needed: &BTreeSet<String>, now: u64) -> bool {
@@ -218,10 +236,8 @@ pub(super) async fn install(
     console: &Console,
     files: Option<&CertificateFiles>,
 ) -> Result<(), AccessError> {
-    if let Some(files) = files
-        && ShownCertificate::of(files)?.ends_ms <= now_ms()
-    {
-        return Err(rustls::Error::from(CertificateError::Expired).into());
+    if let Some(files) = files {
+        ShownCertificate::of(files)?.check_usable(now_ms()).map_err(rustls::Error::from)?;
     }
     secrets::store(console.state_dir(), INSTALLED_RECORD, &files).await?;
     review(console).await

@@ -150,15 +150,18 @@ crate::words::words! {
         "Esta petición se ha recibido dos veces y se ha ignorado el duplicado. Compruebe el \
          resultado de la primera.";
     bad_certificate(error)
-        "The certificate cannot be used ({error}). It must be valid and in PEM format. A private \
-         key must match the certificate and be unencrypted."
-        "Le certificat est inutilisable ({error}). Il doit être valide et au format PEM. La clé \
-         privée doit correspondre au certificat et ne pas être chiffrée."
-        "Das Zertifikat kann nicht verwendet werden ({error}). Es muss gültig sein und im \
-         PEM-Format vorliegen. Der private Schlüssel muss zum Zertifikat passen und \
-         unverschlüsselt sein."
-        "No se puede usar el certificado ({error}). Debe ser válido y estar en formato PEM. La \
-         clave privada debe corresponder al certificado y no estar cifrada.";
+        "The certificate cannot be used ({error}). It must be valid now, for a server, and in PEM \
+         format. The private key must match the certificate, be unencrypted, and be RSA 2048 to \
+         4096, P-256, P-384 or Ed25519."
+        "Le certificat est inutilisable ({error}). Il doit être valide maintenant, pour un \
+         serveur, et au format PEM. La clé privée doit correspondre au certificat, ne pas être \
+         chiffrée, et être de type RSA 2048 à 4096, P-256, P-384 ou Ed25519."
+        "Das Zertifikat kann nicht verwendet werden ({error}). Es muss jetzt und für einen Server \
+         gültig sein und im PEM-Format vorliegen. Der private Schlüssel muss zum Zertifikat \
+         passen, unverschlüsselt und vom Typ RSA 2048 bis 4096, P-256, P-384 oder Ed25519 sein."
+        "No se puede usar el certificado ({error}). Debe ser válido ahora, para un servidor, y \
+         estar en formato PEM. La clave privada debe corresponder al certificado, no estar \
+         cifrada y ser RSA de 2048 a 4096, P-256, P-384 o Ed25519.";
     failed(error)
         "Nothing was changed: {error}" "Rien n’a été modifié : {error}"
         "Nichts wurde geändert: {error}" "No se ha cambiado nada: {error}";

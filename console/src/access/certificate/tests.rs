@@ -50,6 +50,27 @@ fn a_certificate_is_replaced_before_it_expires_and_after_a_wrong_clock() -> Resu
     Ok(())
 }
 
+#[test]
+fn a_certificate_that_no_browser_would_accept_is_refused() -> Result<()> {
+    use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
+    for (purposes, days, expected) in [
+        (vec![], 0, Ok(())),
+        (vec![ClientAuth, ServerAuth], 0, Ok(())),
+        (vec![ClientAuth], 0, Err(CertificateError::InvalidPurpose)),
+        (vec![], -1, Err(CertificateError::NotValidYet)),
+        (vec![], 400, Err(CertificateError::Expired)),
+    ] {
+        let (key, mut fields) = (rcgen::KeyPair::generate()?, rcgen::CertificateParams::default());
+        [fields.not_before, fields.not_after] = [2030, 2031].map(|y| rcgen::date_time_ymd(y, 1, 1));
+        fields.extended_key_usages = purposes;
+        let (chain, key) = (fields.self_signed(&key)?.pem(), key.serialize_pem());
+        let shown = ShownCertificate::of(&CertificateFiles { chain, key })?;
+        let now = shown.begins_ms.saturating_add_signed(days * DAY_MS as i64);
+        assert_eq!(shown.check_usable(now), expected);
+    }
+    Ok(())
+}
+
 #[tokio::test]
 async fn the_ca_survives_a_node_replacement_but_not_a_key_change() -> Result<()> {
     let (dir, own) = (tempfile::tempdir()?, member()?);
