@@ -161,14 +161,13 @@ fn write_bundles(others: &[Bundle], out: &Path) -> Result<String> {
 fn join(dir: &Path, bundle: &Path, node: Option<&str>, replace: bool) -> Result<()> {
     let membership = cluster::open_bundle(bundle, node)?;
     let id = membership.cluster().0;
-    let is_renewed = |installed: &ClusterMembership| {
-        (installed.cluster(), installed.name()) == (membership.cluster(), membership.name())
-            && installed.bundle().certificate != membership.bundle().certificate
-    };
-    let mut before = disk::clusters(dir).unwrap_or_default();
-    before.extend(ClusterMembership::load(dir));
-    let renewal = if before.iter().any(is_renewed) { renew::AFTER_JOIN } else { "" };
-    if membership.node() == NodeId::WITNESS {
+    let mut installed = disk::clusters(dir).unwrap_or_default();
+    installed.extend(ClusterMembership::load(dir));
+    let mut is_renewal = false;
+    for old in installed.iter().filter(|_| !replace) {
+        is_renewal |= membership.renews(old)?;
+    }
+    let (member, start) = if membership.node() == NodeId::WITNESS {
         let installed = disk::install(dir, &membership)?;
         store::hand_over(dir, &installed).with_context(|| {
             format!("cannot make the service's account the owner of {}", installed.display())
@@ -178,18 +177,15 @@ fn join(dir: &Path, bundle: &Path, node: Option<&str>, replace: bool) -> Result<
                 service instead)",
             "",
         );
-        let instead = if renewal.is_empty() { instead } else { "" };
-        return print(&format!(
-            "this machine is a witness of cluster {id:016x}\n  delete {} (it holds secrets), then: \
-             {START_WITNESS}{instead}\n{renewal}",
-            bundle.display()
-        ));
-    }
-    membership.install(dir, replace)?;
+        ("a witness", format!("{START_WITNESS}{instead}"))
+    } else {
+        membership.install(dir, replace)?;
+        (membership.name(), ENABLE_DAEMON.to_owned())
+    };
+    let next = if is_renewal { renew::AFTER_JOIN } else { &start };
     print(&format!(
-        "this machine is {} of cluster {id:016x}\n  delete {} (it holds secrets), then: \
-         {ENABLE_DAEMON}\n{renewal}",
-        membership.name(),
+        "this machine is {member} of cluster {id:016x}\n  delete {} (it holds secrets), then: \
+         {next}\n",
         bundle.display()
     ))
 }

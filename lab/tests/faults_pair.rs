@@ -296,6 +296,10 @@ fn a_renewal_of_the_keys_needs_no_restart_and_leaves_the_mirror_protected() {
     }
     (0..3).for_each(|member| drop(site.does(member, "cluster renew --finish")));
 
+    let stale = site.path("stale.bundle");
+    std::fs::write(&stale, old.bundle().text().expose()).expect("writes");
+    assert!(site.refused(1, &format!("cluster join {}", stale.display())).contains("is older"));
+
     // A node with the old keys is locked out.
     site.stop(1);
     let new = membership(&site, 1);

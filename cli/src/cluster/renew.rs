@@ -12,10 +12,9 @@ use havre_runtime::{
 
 use super::write_bundles;
 
-/// What `havre cluster join` adds to its output if the bundle comes from a renewal.
-pub(super) const AFTER_JOIN: &str = "a daemon or witness that runs here uses the new keys and \
-    certificates within seconds\nwhen every member has joined, run on each: havre cluster renew \
-    --finish\n";
+/// The step that follows `havre cluster join` if the bundle comes from a renewal.
+pub(super) const AFTER_JOIN: &str = "when every member has joined, run `havre cluster renew \
+    --finish` on each\na daemon or witness that runs here uses the new bundle within seconds";
 
 pub(super) fn renew(dir: &Path, out: &Path, keys: bool) -> Result<()> {
     let old = ClusterMembership::load(dir)?;

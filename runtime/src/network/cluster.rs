@@ -79,6 +79,11 @@ pub enum ClusterError {
         bundle: String,
         wanted: String,
     },
+    #[error(
+        "this bundle is older than the one that is installed here, so it would lock this machine \
+         out; use the bundle of the latest `havre cluster renew`, or renew again on one node"
+    )]
+    Outdated,
     #[error(transparent)]
     Bundle(#[from] BundleError),
     #[error(transparent)]
@@ -134,7 +139,7 @@ impl ClusterMembership {
     /// The file cannot be read or is invalid.
     pub(crate) fn read(file: &Path) -> Result<Self, ClusterError> {
         let mut membership = Self::of(read_bundle(file)?)?;
-        let changes = membership.bundle.earlier.is_some();
+        let changes = !membership.bundle.earlier.is_empty();
         membership.change = changes.then(|| KeyChange::recorded_in(file));
         Ok(membership)
     }
@@ -188,6 +193,23 @@ impl ClusterMembership {
         write_private(&copy, self.bundle.cluster_xml.as_bytes()).map_err(failed(&copy))?;
         let text = self.following(&path, replace).text();
         write_private(&path, text.expose().as_bytes()).map_err(failed(&path))
+    }
+
+    /// Returns whether this membership renews `installed`, which belongs to the same machine.
+    ///
+    /// # Errors
+    /// [`ClusterError::Outdated`] if it is an earlier bundle for the same member.
+    pub fn renews(&self, installed: &Self) -> Result<bool, ClusterError> {
+        let differs = self.is_other_bundle_of(installed);
+        if differs && self.run_floor() < installed.run_floor() {
+            return Err(ClusterError::Outdated);
+        }
+        Ok(differs)
+    }
+
+    fn is_other_bundle_of(&self, other: &Self) -> bool {
+        (self.cluster(), self.name()) == (other.cluster(), other.name())
+            && self.bundle.certificate != other.bundle.certificate
     }
 
     /// Returns the bundle that is to replace the membership in `file`. Unless `replace` is set, the
@@ -256,12 +278,12 @@ impl ClusterMembership {
             }
         };
         let identity = with(&self.bundle.key).with_arrivals(&self.config);
-        match (&self.bundle.earlier, &self.change) {
-            (Some(earlier), Some(change)) if earlier.key != self.bundle.key => {
-                identity.changed(with(&earlier.key), Arc::clone(change))
-            }
-            _ => identity,
-        }
+        let Some(change) = &self.change else { return identity };
+        // A renewal of only the certificates repeats the key.
+        let mut keys = vec![&self.bundle.key];
+        keys.extend(self.bundle.earlier.iter().map(|earlier| &earlier.key));
+        keys.dedup();
+        identity.changed(keys.into_iter().skip(1).map(with).collect(), Arc::clone(change))
     }
 
     /// Returns the TLS configuration that protects this node's streams.
@@ -280,10 +302,12 @@ impl ClusterMembership {
             names,
             self.name(),
         )?;
-        if let (Some(earlier), Some(change)) = (&self.bundle.earlier, &self.change) {
-            let authority = self.trusted_with(&earlier.authority);
-            let earlier = change::EarlierKeys { authority, ..(**earlier).clone() };
-            security = security.changed(&earlier, Arc::clone(change))?;
+        if let Some(change) = &self.change {
+            let earlier = self.bundle.earlier.iter().map(|earlier| change::EarlierKeys {
+                authority: self.trusted_with(&earlier.authority),
+                ..earlier.clone()
+            });
+            security = security.changed(&Vec::from_iter(earlier), Arc::clone(change))?;
         }
         let certified = |node| (node, layout::certified_name(&self.config, node));
         Ok(security
@@ -333,8 +357,7 @@ pub fn create(
 /// # Errors
 /// The operating system's random number generator fails.
 pub fn renew(own: &ClusterMembership, now_ms: u64) -> Result<NewCluster, ClusterError> {
-    let Bundle { cluster, key, cluster_xml, name, .. } = own.bundle();
-    issue(own.config(), cluster_xml, ClusterSecret { id: *cluster, key: key.clone() }, name, now_ms)
+    reissue(own, own.bundle.key.clone(), now_ms)
 }
 
 /// Like [`renew`], but also generates a new cluster key. A machine that does not receive a new
@@ -343,9 +366,22 @@ pub fn renew(own: &ClusterMembership, now_ms: u64) -> Result<NewCluster, Cluster
 /// # Errors
 /// The operating system's random number generator fails.
 pub fn renew_keys(own: &ClusterMembership, now_ms: u64) -> Result<NewCluster, ClusterError> {
-    let Bundle { cluster, cluster_xml, name, .. } = own.bundle();
-    let key: ClusterKey = Redacted::new(random::<KEY_BYTES>()?);
-    issue(own.config(), cluster_xml, ClusterSecret { id: *cluster, key }, name, now_ms)
+    reissue(own, Redacted::new(random::<KEY_BYTES>()?), now_ms)
+}
+
+fn reissue(
+    own: &ClusterMembership,
+    key: ClusterKey,
+    now_ms: u64,
+) -> Result<NewCluster, ClusterError> {
+    let Bundle { cluster, cluster_xml, name, run_floor, .. } = own.bundle();
+    let secret = ClusterSecret { id: *cluster, key };
+    let mut made = issue(own.config(), cluster_xml, secret, name, now_ms)?;
+    // The new bundles must count as newer even if this machine's clock was set back.
+    for bundle in made.others.iter_mut().chain([&mut made.own.bundle]) {
+        bundle.run_floor = now_ms.max(run_floor.saturating_add(1));
+    }
+    Ok(made)
 }
 
 /// Creates a new CA and issues one bundle for each member.
@@ -374,7 +410,7 @@ fn issue(
             certificate: certificate.pem,
             private_key: certificate.key_pem,
             run_floor: now_ms,
-            earlier: None,
+            earlier: Vec::new(),
             layout: config.history.founding.is_some().then(record),
         };
         if member == name {

@@ -14,8 +14,8 @@
 //!
 //! During a key change, a member also accepts the old key. It seals datagrams to a peer with the
 //! old key until that peer has used the new key. From then on, it accepts only the new key from
-//! that peer. If a second key change begins before the first is finished, a running member keeps
-//! the keys of both.
+//! that peer. If a second key change begins before the first is finished, a member keeps the keys
+//! of both, and starts with the oldest.
 //!
 //! One kind of replay passes these checks. A receiver that has just restarted does not know the
 //! sender's current run. Until that sender speaks, the receiver accepts recordings of the sender's
@@ -32,7 +32,7 @@ use std::{
 };
 
 use havre_core::{
-    config::cluster::ClusterConfig,
+    config::cluster::{ClusterConfig, NODES_MAX},
     ids::{ClusterId, NodeId},
     wire::{
         frame::{self, DatagramHeader, DecodeError, HEADER_BYTES, MessageTooLarge},
@@ -55,12 +55,9 @@ use crate::{
 /// The length of a key, in bytes.
 pub const KEY_BYTES: usize = 32;
 
-/// During a key change, every third datagram to the witness is sealed with the new key. This lasts
-/// until the witness has used the new key itself.
-const WITNESS_TRIED_EVERY: u64 = 3;
-
-/// A running member keeps this many old keys of unfinished key changes.
-const EARLIER_KEYS_MAX: usize = 8;
+/// During a key change, every third datagram to the witness is sealed with the new key, until the
+/// witness has used that key itself. The same holds for a node whose datagrams cannot be opened.
+const NEW_KEY_TRIED_EVERY: u64 = 3;
 
 /// This many accepted datagrams are remembered for each sender. They serve to recognise a datagram
 /// that the network delivers twice.
@@ -118,7 +115,7 @@ impl MemberIdentity {
     pub fn with_arrivals(self, cluster: &ClusterConfig) -> Self {
         let arrivals = cluster.history.arrivals.iter().map(|(member, it)| (*member, it.revision));
         // The ID of a removed node gets a number that no machine has.
-        let ids = (0..havre_core::config::cluster::NODES_MAX as u16).map(NodeId);
+        let ids = (0..NODES_MAX as u16).map(NodeId);
         let removed = ids
             .filter(|id| cluster.history.founding.is_some() && cluster.arrival_of(*id).is_none());
         Self { arrivals: arrivals.chain(removed.map(|id| (id, u64::MAX))).collect(), ..self }
@@ -128,30 +125,16 @@ impl MemberIdentity {
         run_key(master, from, run, self.arrivals.get(&from).copied())
     }
 
-    /// Adds the identity with the old keys, which stay valid while `change` is in progress.
+    /// Adds the identities with the old keys, which stay valid while `change` is in progress.
     #[must_use]
-    pub fn changed(self, before: Self, change: Arc<KeyChange>) -> Self {
-        let earlier = EarlierIdentity { identities: vec![before], change };
-        Self { earlier: Some(Arc::new(earlier)), ..self }
+    pub fn changed(self, identities: Vec<Self>, change: Arc<KeyChange>) -> Self {
+        Self { earlier: Some(Arc::new(EarlierIdentity { identities, change })), ..self }
     }
 
     /// Returns this identity, followed by the earlier ones that are still valid.
     fn valid(&self) -> impl Iterator<Item = &Self> {
         let earlier = self.earlier.iter().filter(|earlier| earlier.change.under_way());
         std::iter::once(self).chain(earlier.flat_map(|earlier| &earlier.identities))
-    }
-
-    /// Prepares this identity to replace `running`. Other members may be using any of its keys, so
-    /// they all stay valid until the key change is finished.
-    fn after(self, running: &Self) -> Self {
-        let earlier = self.earlier.as_ref().map(|earlier| {
-            let old = earlier.identities.iter().chain(running.valid());
-            let mut identities = Vec::from_iter(old.map(|it| Self { earlier: None, ..it.clone() }));
-            identities.dedup_by(|a, b| a.witness_key == b.witness_key);
-            identities.truncate(EARLIER_KEYS_MAX);
-            Arc::new(EarlierIdentity { identities, change: Arc::clone(&earlier.change) })
-        });
-        Self { earlier, arrivals: running.arrivals.clone(), ..self }
     }
 
     fn key_between(&self, a: NodeId, b: NodeId) -> Option<&ClusterKey> {
@@ -236,6 +219,9 @@ pub struct Sealer {
     counter: u64,
     /// The number of datagrams sealed for the witness.
     to_witness: u64,
+    /// The nodes whose last datagram had a wrong key, and the number of datagrams sealed for each
+    /// since it was last understood.
+    misunderstood: BTreeMap<NodeId, u64>,
     /// The keys of this run. The flag of the index is true for traffic with the witness. The number
     /// is the age of the cluster key, which is 0 for the current one.
     own_keys: BTreeMap<(bool, usize), LessSafeKey>,
@@ -276,8 +262,9 @@ impl Sealer {
 
     /// Like [`new`](Self::new), but for a release that supports the protocol versions `ours`.
     pub fn speaking(ours: VersionRange, identity: MemberIdentity, run: u64) -> Self {
-        let (own_keys, heard) = (BTreeMap::new(), BTreeMap::new());
-        Self { identity, ours, run, counter: first_counter(), to_witness: 0, own_keys, heard }
+        let (own_keys, heard, misunderstood) = Default::default();
+        let counter = first_counter();
+        Self { identity, ours, run, counter, to_witness: 0, misunderstood, own_keys, heard }
     }
 
     /// Continues with the members of a new layout, and forgets the keys of machines that have left.
@@ -289,10 +276,9 @@ impl Sealer {
 
     /// Continues with the keys of a bundle that was installed while this member runs.
     pub(crate) fn switch_keys(&mut self, installed: MemberIdentity) {
-        if installed.witness_key != self.identity.witness_key {
-            self.identity = installed.after(&self.identity);
-            self.own_keys.clear();
-        }
+        let arrivals = std::mem::take(&mut self.identity.arrivals);
+        self.identity = MemberIdentity { arrivals, ..installed };
+        self.own_keys.clear();
     }
 
     pub(crate) const fn run(&self) -> u64 {
@@ -350,10 +336,7 @@ impl Sealer {
             newest: self.ours.newest,
             ..DatagramHeader::new(self.identity.cluster, from, to, self.run, self.counter)
         };
-        self.to_witness += u64::from(to == NodeId::WITNESS);
-        // Try the new key on the witness from time to time. The witness only replies, so it would
-        // never use the new key first. It may also have stopped accepting the old key.
-        let tried = to == NodeId::WITNESS && self.to_witness.is_multiple_of(WITNESS_TRIED_EVERY);
+        let tried = self.tries_new_key(to);
         let usable = self.keys_with(to).take(if tried { 1 } else { usize::MAX });
         let (age, master) = usable.enumerate().last().expect("a witness never writes to a witness");
         let master = master.clone();
@@ -371,6 +354,19 @@ impl Sealer {
         Ok(datagram)
     }
 
+    /// Counts a datagram for `to`, and returns whether it is to be sealed with the newest key.
+    fn tries_new_key(&mut self, to: NodeId) -> bool {
+        // The witness only replies, so it would never use the new key first. Two nodes may have no
+        // old key in common, for example if they have finished different renewals.
+        let is_witness = to == NodeId::WITNESS;
+        let count =
+            if is_witness { Some(&mut self.to_witness) } else { self.misunderstood.get_mut(&to) };
+        count.is_some_and(|count| {
+            *count += 1;
+            count.is_multiple_of(NEW_KEY_TRIED_EVERY)
+        })
+    }
+
     /// Opens a datagram and returns its sender and message. Never panics, whatever the input.
     ///
     /// # Errors
@@ -380,7 +376,7 @@ impl Sealer {
         self.accept(datagram)
     }
 
-    fn authenticate(&self, datagram: &[u8]) -> Result<AuthenticDatagram, Rejected> {
+    fn authenticate(&mut self, datagram: &[u8]) -> Result<AuthenticDatagram, Rejected> {
         let (header, sealed) = DatagramHeader::split_by(self.ours, datagram)?;
         if header.cluster != self.identity.cluster {
             return Err(Rejected::OtherCluster);
@@ -390,7 +386,11 @@ impl Sealer {
             return Err(Rejected::Misaddressed);
         }
         let clear = &datagram[..HEADER_BYTES];
-        let (content, key) = self.unseal(&header, clear, sealed)?;
+        let (content, key) = self.unseal(&header, clear, sealed).inspect_err(|_| {
+            if usize::from(header.from.0) < NODES_MAX {
+                self.misunderstood.entry(header.from).or_default();
+            }
+        })?;
         let tag = sealed.last_chunk().map_or(0, |end| u64::from_be_bytes(*end));
         Ok(AuthenticDatagram { header, content, key, tag })
     }
@@ -398,6 +398,7 @@ impl Sealer {
     fn accept(&mut self, datagram: AuthenticDatagram) -> Result<(NodeId, Message), Rejected> {
         let AuthenticDatagram { header, content, key, tag } = datagram;
         self.note(&header, key)?;
+        self.misunderstood.remove(&header.from);
         if let Some(heard) = self.heard.get_mut(&header.from) {
             heard.recent.truncate(RECENT_MAX - 1);
             heard.recent.push_front(tag);

@@ -37,9 +37,9 @@ pub struct Bundle {
     pub private_key: Redacted<String>,
     /// The lowest run number that this member's daemon may use.
     pub run_floor: u64,
-    /// The old keys and certificates, while a key change is in progress. Only the installed file
-    /// contains them. A bundle that is copied to another machine never does.
-    pub earlier: Option<Box<EarlierKeys>>,
+    /// The old keys and certificates of each unfinished key change, newest first. Only the
+    /// installed file contains them. A bundle that is copied to another machine never does.
+    pub earlier: Vec<EarlierKeys>,
     /// The state of membership changes, or `None` if there has been none. If it is set,
     /// `cluster_xml` is only a copy for people to read.
     pub layout: Option<Box<LayoutRecord>>,
@@ -83,6 +83,9 @@ struct BundleText {
     cluster_xml: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     earlier: Option<EarlierText>,
+    /// The keys from before `earlier`. Older releases ignore them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    older: Vec<EarlierText>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     layout: Option<Box<LayoutRecord>>,
 }
@@ -98,6 +101,12 @@ struct EarlierText {
 impl Bundle {
     /// Serialises the bundle, including its secrets.
     pub fn text(&self) -> Redacted<String> {
+        let mut earlier = self.earlier.iter().map(|earlier| EarlierText {
+            key: HEXLOWER_PERMISSIVE.encode(earlier.key.expose()),
+            authority: earlier.authority.clone(),
+            certificate: earlier.certificate.clone(),
+            private_key: earlier.private_key.expose().clone(),
+        });
         let text = BundleText {
             havre_bundle: if self.layout.is_some() { FORMAT } else { 1 },
             layout: self.layout.clone(),
@@ -109,12 +118,8 @@ impl Bundle {
             private_key: self.private_key.expose().clone(),
             run_floor: self.run_floor,
             cluster_xml: self.cluster_xml.clone(),
-            earlier: self.earlier.as_deref().map(|earlier| EarlierText {
-                key: HEXLOWER_PERMISSIVE.encode(earlier.key.expose()),
-                authority: earlier.authority.clone(),
-                certificate: earlier.certificate.clone(),
-                private_key: earlier.private_key.expose().clone(),
-            }),
+            earlier: earlier.next(),
+            older: earlier.collect(),
         };
         Redacted::new(serde_json::to_string_pretty(&text).expect("plain values") + "\n")
     }
@@ -133,14 +138,15 @@ impl Bundle {
         let key = from_hex(&text.key).ok_or_else(|| damaged("key".to_owned()))?;
         let read = |text: EarlierText| {
             let key = from_hex(&text.key).ok_or_else(|| damaged("earlier key".to_owned()))?;
-            Ok(Box::new(EarlierKeys {
+            Ok(EarlierKeys {
                 key: Redacted::new(key),
                 authority: text.authority,
                 certificate: text.certificate,
                 private_key: Redacted::new(text.private_key),
-            }))
+            })
         };
-        let earlier = text.earlier.map(read).transpose()?;
+        let earlier = text.earlier.into_iter().chain(text.older).map(read);
+        let earlier = earlier.collect::<Result<_, _>>()?;
         Ok(Self {
             cluster: ClusterId(u64::from_be_bytes(cluster)),
             name: text.name,

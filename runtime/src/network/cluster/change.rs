@@ -26,6 +26,9 @@ use crate::{
 /// The interval at which the membership file is polled.
 pub(super) const POLL_PERIOD: Duration = Duration::from_secs(1);
 
+/// A member keeps the old keys of this many unfinished renewals.
+const EARLIER_KEYS_MAX: usize = 8;
+
 /// The keys and certificates that a member used before the key change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EarlierKeys {
@@ -68,7 +71,7 @@ fn watch(file: PathBuf, finished: Weak<AtomicBool>) {
     let look = move || {
         while let Some(finished) = finished.upgrade() {
             // If the file cannot be read, assume that the key change is still in progress.
-            if read_bundle(&file).is_ok_and(|bundle| bundle.earlier.is_none()) {
+            if read_bundle(&file).is_ok_and(|bundle| bundle.earlier.is_empty()) {
                 return finished.store(true, Ordering::Relaxed);
             }
             drop(finished);
@@ -111,8 +114,7 @@ impl ClusterMembership {
     /// Returns this membership with the keys and certificates of `installed`. Returns `None` if
     /// they are the same, or if `installed` belongs to another member or cluster.
     pub(crate) fn renewed_by(&self, installed: Self) -> Option<Self> {
-        let is_renewal = (installed.cluster(), installed.name()) == (self.cluster(), self.name())
-            && installed.bundle.certificate != self.bundle.certificate;
+        let is_renewal = installed.is_other_bundle_of(self);
         // The layout stays, because only a membership change may switch it.
         let Bundle { cluster_xml, layout, .. } = self.bundle.clone();
         let bundle = Bundle { cluster_xml, layout, ..installed.bundle };
@@ -135,7 +137,9 @@ impl Bundle {
         } else if self.cluster == installed.cluster && self.name == installed.name {
             let Self { key, authority, certificate, private_key, .. } = installed.clone();
             let earlier = EarlierKeys { key, authority, certificate, private_key };
-            self.earlier = Some(Box::new(earlier));
+            // If a renewal is not finished, some members may still depend on its old keys.
+            let all = [earlier].into_iter().chain(installed.earlier.iter().cloned());
+            self.earlier = all.take(EARLIER_KEYS_MAX).collect();
         }
         self
     }
@@ -148,7 +152,7 @@ impl Bundle {
 /// The file cannot be read or written.
 pub(crate) fn finish(file: &Path) -> Result<bool, ClusterError> {
     let mut bundle = read_bundle(file)?;
-    let changed = bundle.earlier.take().is_some();
+    let changed = !std::mem::take(&mut bundle.earlier).is_empty();
     if changed {
         let failed = |source| ClusterError::Io { path: file.to_owned(), source };
         write_private(file, bundle.text().expose().as_bytes()).map_err(failed)?;

@@ -66,7 +66,7 @@ impl ClusterMembership {
             certificate: certificate.pem,
             private_key: certificate.key_pem,
             run_floor: now_ms,
-            earlier: None,
+            earlier: Vec::new(),
             layout: Some(Box::new(LayoutRecord::of(layout.clone()))),
         }))
     }

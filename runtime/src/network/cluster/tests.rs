@@ -172,6 +172,20 @@ impl Site {
         new.install(&self.state(member), false).expect("installs");
     }
 
+    #[track_caller]
+    fn assert_nodes_connect(&self) {
+        let load = |node| ClusterMembership::load(&self.state(node)).expect("installed");
+        let ends = [0, 1].map(|node| load(node).stream_security().expect("good"));
+        let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
+        for (client, server) in [(0, 1), (1, 0)] {
+            let (near, far) = tokio::io::duplex(1 << 16);
+            let connecting = ends[client].connect(near, NodeId(server as u16));
+            let both =
+                runtime.block_on(async { tokio::join!(connecting, ends[server].accept(far)) });
+            assert_eq!((both.0.err(), both.1.err()), (None, None));
+        }
+    }
+
     fn sealers(&self) -> Vec<Sealer> {
         let load = |member| ClusterMembership::load(&self.state(member)).expect("installed");
         (0..3).map(|member| Sealer::new(load(member).identity(), 1)).collect()
@@ -242,7 +256,7 @@ fn members_understand_each_other_at_every_step_of_a_change_of_keys() {
 }
 
 #[test]
-fn running_members_understand_each_other_whichever_renewals_they_have_skipped() {
+fn members_understand_each_other_whichever_renewals_they_have_skipped() {
     for takes_first in 0..4 {
         for order in [[1, 2], [2, 1]] {
             let old = new_cluster();
@@ -254,6 +268,8 @@ fn running_members_understand_each_other_whichever_renewals_they_have_skipped() 
                 let installed = ClusterMembership::load(&site.state(member)).expect("installed");
                 running[member].switch_keys(installed.identity());
                 assert_eq!(rejected_pairs(&mut running), [], "{takes_first} {order:?} {member}");
+                assert_eq!(rejected_pairs(&mut site.sealers()), [], "after a restart");
+                site.assert_nodes_connect();
             };
             let [first, second] = [1, 2].map(|it| renew_keys(&old.own, NOW_MS + it).expect("good"));
             join(0, &first);
@@ -261,6 +277,31 @@ fn running_members_understand_each_other_whichever_renewals_they_have_skipped() 
             join(0, &second);
             order.into_iter().for_each(|member| join(member, &second));
         }
+    }
+}
+
+#[test]
+fn a_renewal_reunites_nodes_that_have_no_key_in_common() {
+    let old = new_cluster();
+    let site = Site::new(&old);
+    let apart = renew_keys(&old.own, NOW_MS + 1).expect("randomness").own;
+    apart.install(&site.state(0), true).expect("installs");
+    let new = renew_keys(&apart, NOW_MS + 2).expect("randomness");
+    site.join(0, &new.own);
+    for (member, bundle) in (1..).zip(new.others) {
+        site.join(member, &ClusterMembership::of(bundle).expect("good"));
+    }
+    assert_eq!(rejected_pairs(&mut site.sealers()), []);
+}
+
+#[test]
+fn only_a_later_bundle_renews_a_membership_even_if_the_clock_was_set_back() {
+    let old = new_cluster().own;
+    for now_ms in [NOW_MS - 5, NOW_MS, NOW_MS + 5] {
+        let new = renew(&old, now_ms).expect("randomness").own;
+        assert_matches!(new.renews(&old), Ok(true));
+        assert_matches!(new.renews(&new), Ok(false));
+        assert_matches!(old.renews(&new), Err(ClusterError::Outdated));
     }
 }
 

@@ -197,31 +197,26 @@ impl StreamSecurity {
     ///
     /// # Errors
     /// An earlier certificate or the earlier key is damaged.
-    pub fn changed(self, earlier: &EarlierKeys, change: Arc<KeyChange>) -> Result<Self, TlsError> {
-        let EarlierKeys { authority, certificate, private_key, .. } = earlier;
-        let before = Credentials::read(authority, certificate, private_key, "this node")?;
-        let (present, provider) = (&self.present, Arc::new(provider()));
-        let shown = Arc::new(PresentOrEarlier {
-            present: present.shown(&provider)?,
-            earlier: before.shown(&provider)?,
-            change: Arc::clone(&change),
-        });
-        let servers = PresentOrEarlier {
-            present: present.server_verifier(&provider)?,
-            earlier: before.server_verifier(&provider)?,
-            change: Arc::clone(&change),
+    pub fn changed(
+        self,
+        earlier: &[EarlierKeys],
+        change: Arc<KeyChange>,
+    ) -> Result<Self, TlsError> {
+        let read = |old: &EarlierKeys| {
+            Credentials::read(&old.authority, &old.certificate, &old.private_key, "this node")
         };
-        let verifiers = PresentOrEarlier {
-            present: present.client_verifier(&provider)?,
-            earlier: before.client_verifier(&provider)?,
-            change,
-        };
-        let hints = [present.roots.subjects(), before.roots.subjects()].concat();
+        let before = earlier.iter().map(read).collect::<Result<Vec<_>, _>>()?;
+        let all = Vec::from_iter([&*self.present].into_iter().chain(&before));
+        let provider = Arc::new(provider());
+        let shown = Arc::new(PresentOrEarlier::of(&all, &change, |it| it.shown(&provider))?);
+        let servers = PresentOrEarlier::of(&all, &change, |it| it.server_verifier(&provider))?;
+        let verifiers = PresentOrEarlier::of(&all, &change, |it| it.client_verifier(&provider))?;
+        let hints = all.iter().flat_map(|one| one.roots.subjects()).collect();
         let mut client = tls13(ClientConfig::builder_with_provider(Arc::clone(&provider)))?
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(servers))
             .with_client_cert_resolver(Arc::clone(&shown) as Arc<dyn ResolvesClientCert>);
-        client.alpn_protocols = [present, &before].map(|one| change::knows(&one.authority)).into();
+        client.alpn_protocols = all.iter().map(|one| change::knows(&one.authority)).collect();
         let mut server = tls13(ServerConfig::builder_with_provider(provider))?
             .with_client_cert_verifier(Arc::new(ClientVerifier { verifiers, hints }))
             .with_cert_resolver(shown);

@@ -22,6 +22,7 @@ use rustls::{
     sign::CertifiedKey,
 };
 
+use super::{Credentials, TlsError};
 use crate::network::cluster::change::KeyChange;
 
 /// Returns the ALPN protocol name with which a client announces that it trusts a CA.
@@ -30,18 +31,40 @@ pub(super) fn knows(authority: &CertificateDer<'_>) -> Vec<u8> {
     format!("havre-knows-{}", &digest.to_hex()[..16]).into_bytes()
 }
 
-/// A pair of values: one for the current certificates, and one for the certificates from before the
-/// key change.
+/// One value for the current certificates, and one for those from before each unfinished key
+/// change, newest first.
 #[derive(Debug, Clone)]
 pub(super) struct PresentOrEarlier<T> {
-    pub(super) present: T,
-    pub(super) earlier: T,
-    pub(super) change: Arc<KeyChange>,
+    present: T,
+    earlier: Vec<T>,
+    change: Arc<KeyChange>,
 }
 
 impl<T> PresentOrEarlier<T> {
-    fn earlier(&self) -> Option<&T> {
-        self.change.under_way().then_some(&self.earlier)
+    /// Makes a value from each of `all`, which begins with the current credentials.
+    pub(super) fn of(
+        all: &[&Credentials],
+        change: &Arc<KeyChange>,
+        make: impl Fn(&Credentials) -> Result<T, TlsError>,
+    ) -> Result<Self, TlsError> {
+        let mut earlier = all.iter().map(|it| make(it)).collect::<Result<Vec<_>, _>>()?;
+        Ok(Self { present: earlier.remove(0), earlier, change: Arc::clone(change) })
+    }
+
+    fn earlier(&self) -> &[T] {
+        if self.change.under_way() { &self.earlier } else { &[] }
+    }
+
+    /// Returns the newest valid value that `fits`, or else the current one.
+    fn choose(&self, fits: impl Fn(&T) -> bool) -> &T {
+        let mut valid = [&self.present].into_iter().chain(self.earlier());
+        valid.find(|it| fits(it)).unwrap_or(&self.present)
+    }
+
+    /// Returns the first success of `check`, or else its error for the current value.
+    fn verify<R>(&self, check: impl Fn(&T) -> Result<R, Error>) -> Result<R, Error> {
+        let by_earlier = || self.earlier().iter().find_map(|it| check(it).ok());
+        check(&self.present).or_else(|error| by_earlier().ok_or(error))
     }
 }
 
@@ -58,24 +81,14 @@ pub(super) struct OfferedCertificate {
 
 impl ResolvesServerCert for PresentOrEarlier<OfferedCertificate> {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        let mut known = hello.alpn().into_iter().flatten();
-        let earlier = self.earlier().filter(|earlier| {
-            // A client that trusts both CAs is sent the current certificate.
-            let mut found = false;
-            known.all(|name| {
-                found |= name == earlier.known_as;
-                name != self.present.known_as
-            }) && found
-        });
-        Some(Arc::clone(&earlier.unwrap_or(&self.present).key))
+        let known = Vec::from_iter(hello.alpn().into_iter().flatten());
+        Some(Arc::clone(&self.choose(|shown| known.contains(&shown.known_as.as_slice())).key))
     }
 }
 
 impl ResolvesClientCert for PresentOrEarlier<OfferedCertificate> {
     fn resolve(&self, hints: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
-        let hinted = |shown: &OfferedCertificate| hints.contains(&shown.authority.as_ref());
-        let earlier = self.earlier().filter(|earlier| hinted(earlier) && !hinted(&self.present));
-        Some(Arc::clone(&earlier.unwrap_or(&self.present).key))
+        Some(Arc::clone(&self.choose(|shown| hints.contains(&shown.authority.as_ref())).key))
     }
 
     fn has_certs(&self) -> bool {
@@ -92,11 +105,7 @@ impl ServerCertVerifier for PresentOrEarlier<Arc<WebPkiServerVerifier>> {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let by = |verifier: &Arc<WebPkiServerVerifier>| {
-            verifier.verify_server_cert(certificate, intermediates, name, ocsp, now)
-        };
-        by(&self.present)
-            .or_else(|error| self.earlier().and_then(|earlier| by(earlier).ok()).ok_or(error))
+        self.verify(|it| it.verify_server_cert(certificate, intermediates, name, ocsp, now))
     }
 
     fn verify_tls12_signature(
@@ -140,12 +149,7 @@ impl ClientCertVerifier for ClientVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let by = |verifier: &Arc<dyn ClientCertVerifier>| {
-            verifier.verify_client_cert(certificate, intermediates, now)
-        };
-        by(&self.verifiers.present).or_else(|error| {
-            self.verifiers.earlier().and_then(|earlier| by(earlier).ok()).ok_or(error)
-        })
+        self.verifiers.verify(|it| it.verify_client_cert(certificate, intermediates, now))
     }
 
     fn verify_tls12_signature(
