@@ -80,8 +80,8 @@ pub enum ClusterError {
         wanted: String,
     },
     #[error(
-        "this bundle is older than the one that is installed here, so it would lock this machine \
-         out; use the bundle of the latest `havre cluster renew`, or renew again on one node"
+        "this bundle or its key is older than what is installed here; use the bundle of the \
+         latest renewal, or run `havre cluster renew --keys` on one node and join with its bundles"
     )]
     Outdated,
     #[error(transparent)]
@@ -198,10 +198,13 @@ impl ClusterMembership {
     /// Returns whether this membership renews `installed`, which belongs to the same machine.
     ///
     /// # Errors
-    /// [`ClusterError::Outdated`] if it is an earlier bundle for the same member.
+    /// [`ClusterError::Outdated`] if it is an earlier bundle for the same member, or has a key
+    /// that this member has replaced.
     pub fn renews(&self, installed: &Self) -> Result<bool, ClusterError> {
         let differs = self.is_other_bundle_of(installed);
-        if differs && self.run_floor() < installed.run_floor() {
+        let (new, old) = (&self.bundle, &installed.bundle);
+        let has_replaced_key = new.key != old.key && new.key_floor < old.key_floor;
+        if differs && (new.run_floor < old.run_floor || has_replaced_key) {
             return Err(ClusterError::Outdated);
         }
         Ok(differs)
@@ -375,11 +378,13 @@ fn reissue(
     now_ms: u64,
 ) -> Result<NewCluster, ClusterError> {
     let Bundle { cluster, cluster_xml, name, run_floor, .. } = own.bundle();
+    let kept_floor = (key == own.bundle.key).then_some(own.bundle.key_floor);
     let secret = ClusterSecret { id: *cluster, key };
     let mut made = issue(own.config(), cluster_xml, secret, name, now_ms)?;
     // The new bundles must count as newer even if this machine's clock was set back.
     for bundle in made.others.iter_mut().chain([&mut made.own.bundle]) {
         bundle.run_floor = now_ms.max(run_floor.saturating_add(1));
+        bundle.key_floor = kept_floor.unwrap_or(bundle.run_floor);
     }
     Ok(made)
 }
@@ -410,6 +415,7 @@ fn issue(
             certificate: certificate.pem,
             private_key: certificate.key_pem,
             run_floor: now_ms,
+            key_floor: now_ms,
             earlier: Vec::new(),
             layout: config.history.founding.is_some().then(record),
         };

@@ -37,6 +37,8 @@ pub struct Bundle {
     pub private_key: Redacted<String>,
     /// The lowest run number that this member's daemon may use.
     pub run_floor: u64,
+    /// The `run_floor` of the first bundle with this key, which tells the newer of two keys.
+    pub key_floor: u64,
     /// The old keys and certificates of each unfinished key change, newest first. Only the
     /// installed file contains them. A bundle that is copied to another machine never does.
     pub earlier: Vec<EarlierKeys>,
@@ -80,12 +82,16 @@ struct BundleText {
     certificate: String,
     private_key: String,
     run_floor: u64,
+    /// If it is absent, it equals `run_floor`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    key_floor: Option<u64>,
     cluster_xml: String,
+    /// The oldest keys. Older releases read only these, and nodes use them until one finishes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     earlier: Option<EarlierText>,
-    /// The keys from before `earlier`. Older releases ignore them.
+    /// The keys of further unfinished renewals, newest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    older: Vec<EarlierText>,
+    between: Vec<EarlierText>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     layout: Option<Box<LayoutRecord>>,
 }
@@ -117,9 +123,10 @@ impl Bundle {
             certificate: self.certificate.clone(),
             private_key: self.private_key.expose().clone(),
             run_floor: self.run_floor,
+            key_floor: Some(self.key_floor).filter(|floor| *floor != self.run_floor),
             cluster_xml: self.cluster_xml.clone(),
-            earlier: earlier.next(),
-            older: earlier.collect(),
+            earlier: earlier.next_back(),
+            between: earlier.collect(),
         };
         Redacted::new(serde_json::to_string_pretty(&text).expect("plain values") + "\n")
     }
@@ -145,7 +152,7 @@ impl Bundle {
                 private_key: Redacted::new(text.private_key),
             })
         };
-        let earlier = text.earlier.into_iter().chain(text.older).map(read);
+        let earlier = text.between.into_iter().chain(text.earlier).map(read);
         let earlier = earlier.collect::<Result<_, _>>()?;
         Ok(Self {
             cluster: ClusterId(u64::from_be_bytes(cluster)),
@@ -156,6 +163,7 @@ impl Bundle {
             certificate: text.certificate,
             private_key: Redacted::new(text.private_key),
             run_floor: text.run_floor,
+            key_floor: text.key_floor.unwrap_or(text.run_floor),
             earlier,
             layout: text.layout,
         })

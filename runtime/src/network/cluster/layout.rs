@@ -66,6 +66,7 @@ impl ClusterMembership {
             certificate: certificate.pem,
             private_key: certificate.key_pem,
             run_floor: now_ms,
+            key_floor: self.bundle.key_floor,
             earlier: Vec::new(),
             layout: Some(Box::new(LayoutRecord::of(layout.clone()))),
         }))

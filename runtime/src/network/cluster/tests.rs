@@ -306,6 +306,33 @@ fn only_a_later_bundle_renews_a_membership_even_if_the_clock_was_set_back() {
 }
 
 #[test]
+fn new_certificates_do_not_bring_back_a_replaced_key() {
+    let old = new_cluster().own;
+    let stored = |made: Result<NewCluster, ClusterError>| {
+        let text = made.expect("randomness").own.bundle().text();
+        ClusterMembership::of(Bundle::parse(Path::new("b"), text.expose()).expect("good"))
+            .expect("good")
+    };
+    let rekeyed = stored(renew_keys(&old, NOW_MS + 1));
+    let unaware = stored(renew(&stored(renew(&old, NOW_MS + 2)), NOW_MS + 3));
+    assert_matches!(unaware.renews(&rekeyed), Err(ClusterError::Outdated));
+    assert_matches!(stored(renew(&rekeyed, NOW_MS + 4)).renews(&unaware), Ok(true));
+    assert_matches!(stored(renew_keys(&unaware, NOW_MS + 4)).renews(&rekeyed), Ok(true));
+}
+
+#[test]
+fn an_older_release_finds_the_key_in_use_after_two_unfinished_renewals() {
+    let old = new_cluster();
+    let site = Site::new(&old);
+    for later in [1, 2] {
+        site.join(0, &renew_keys(&old.own, NOW_MS + later).expect("randomness").own);
+    }
+    let text = fs::read_to_string(path_in(&site.state(0))).expect("installed");
+    let fields: serde_json::Value = serde_json::from_str(&text).expect("JSON");
+    assert_eq!(fields["earlier"]["certificate"], old.own.bundle().certificate);
+}
+
+#[test]
 fn a_running_member_takes_no_keys_of_another_cluster_or_member() {
     let made = new_cluster();
     let renewed = renew_keys(&made.own, NOW_MS + 1).expect("randomness");

@@ -316,7 +316,7 @@ fn missing_address(old: &ClusterConfig, new: &ClusterConfig, node: NodeId) -> Op
 }
 
 fn key_change(state_dir: &Path) -> Option<String> {
-    let text = "new keys are being installed; run `havre cluster renew --finish` first";
+    let text = "a renewal is not finished; run `havre cluster renew --finish` first";
     ClusterMembership::load(state_dir).is_ok_and(|own| own.changes()).then(|| text.to_owned())
 }
 
