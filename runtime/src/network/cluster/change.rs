@@ -20,14 +20,14 @@ use tracing::warn;
 use super::{Bundle, ClusterError, ClusterMembership, read_bundle};
 use crate::{
     network::{redacted::Redacted, seal::ClusterKey},
-    system::store::write_private,
+    system::store::{sync_dir, write_private},
 };
 
 /// The interval at which the membership file is polled.
 pub(super) const POLL_PERIOD: Duration = Duration::from_secs(1);
 
 /// A member keeps the old keys of this many unfinished renewals.
-const EARLIER_KEYS_MAX: usize = 8;
+pub(super) const EARLIER_KEYS_MAX: usize = 8;
 
 /// The keys and certificates that a member used before the key change.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -95,6 +95,9 @@ pub(crate) fn renewals(files: Vec<PathBuf>) -> mpsc::UnboundedReceiver<ClusterMe
                 // Every renewal replaces the certificate.
                 if read_bundle(file).is_ok_and(|bundle| bundle.certificate != *reported)
                     && let Ok(installed) = ClusterMembership::read(file)
+                    // A peer that has seen the new key rejects the old one, so a power cut must not
+                    // undo the renewal. The command that renamed the file may not have synced yet.
+                    && file.parent().is_none_or(|dir| sync_dir(dir).is_ok())
                 {
                     reported.clone_from(&installed.bundle.certificate);
                     let _ = sender.send(installed);
@@ -139,7 +142,11 @@ impl Bundle {
             let earlier = EarlierKeys { key, authority, certificate, private_key };
             // If a renewal is not finished, some members may still depend on its old keys.
             let all = [earlier].into_iter().chain(installed.earlier.iter().cloned());
-            self.earlier = all.take(EARLIER_KEYS_MAX).collect();
+            self.earlier = all.collect();
+            if self.earlier.len() > EARLIER_KEYS_MAX {
+                // The oldest keys stay, because the nodes use them until one of them finishes.
+                self.earlier.drain(EARLIER_KEYS_MAX - 1..self.earlier.len() - 1);
+            }
         }
         self
     }

@@ -333,6 +333,19 @@ fn an_older_release_finds_the_key_in_use_after_two_unfinished_renewals() {
 }
 
 #[test]
+fn any_number_of_unfinished_renewals_keeps_the_key_that_the_other_members_use() {
+    let old = new_cluster();
+    let site = Site::new(&old);
+    for later in 1..=20 {
+        site.join(0, &renew_keys(&old.own, NOW_MS + later).expect("randomness").own);
+    }
+    let installed = ClusterMembership::load(&site.state(0)).expect("installed");
+    assert_eq!(installed.bundle().earlier.len(), change::EARLIER_KEYS_MAX);
+    assert_eq!(rejected_pairs(&mut site.sealers()), []);
+    site.assert_nodes_connect();
+}
+
+#[test]
 fn a_running_member_takes_no_keys_of_another_cluster_or_member() {
     let made = new_cluster();
     let renewed = renew_keys(&made.own, NOW_MS + 1).expect("randomness");
