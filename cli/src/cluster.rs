@@ -81,7 +81,7 @@ pub(super) enum ClusterCommand {
         #[arg(long, conflicts_with = "finish")]
         keys: bool,
         /// Finish a renewal on this machine, so that the old keys and certificates are no longer
-        /// accepted.
+        /// accepted. A node first checks whether a running member has not joined.
         #[arg(long)]
         finish: bool,
     },

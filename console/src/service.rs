@@ -31,7 +31,8 @@ pub fn start(
     let mut states = Extensions::new();
     states.insert(Arc::new(crate::members::MembersState::new(layouts)));
     states.insert(Arc::new(crate::servers::facts::MachineCache::default()));
-    states.insert(Arc::new(crate::settings::claim::SettingsClaims::default()));
+    let claims = Arc::new(crate::settings::claim::SettingsClaims::default());
+    states.insert(Arc::clone(&claims));
     states.insert(Arc::new(crate::access::AccessState::default()));
     states.insert(Arc::new(crate::alarms::AlarmState::default()));
     states.insert(Arc::new(crate::backup::BackupState::default()));
@@ -63,7 +64,7 @@ pub fn start(
         tasks::spawn(crate::access::serve(console, table));
         std::future::pending().await
     })?;
-    Ok(RunningConsole { routes, thread })
+    Ok(RunningConsole { routes, thread, is_busy: Box::new(move || claims.is_any_held()) })
 }
 
 fn all_routes() -> RouteTable {

@@ -8,14 +8,16 @@ use std::{net::TcpListener, os::unix::fs::PermissionsExt as _, thread, time::Dur
 
 use havre_core::status::State;
 use havre_lab::machines::cluster::{ClusterSpec, ModuleSpec};
-use havre_runtime::network::cluster::{
-    self, ClusterMembership, authority::ClusterCa, bundle::Bundle,
+use havre_runtime::{
+    api::client::AdminClient,
+    network::cluster::{self, ClusterMembership, authority::ClusterCa, bundle::Bundle},
 };
 
 use crate::{
     fault_support::{mirror, two_nodes},
     need,
     site::{OperatedCluster, until},
+    support::program,
 };
 
 /// The replication port of the first module.
@@ -271,6 +273,7 @@ fn members_that_do_not_trust_each_other_say_why_and_what_to_do() {
 #[test]
 fn a_renewal_of_the_keys_needs_no_restart_and_leaves_the_mirror_protected() {
     need::root();
+    need::programs(&["script"]);
     let mut site = OperatedCluster::build(|place| {
         let own = place.join("data");
         let mut module = mirror(&own, &[]);
@@ -285,16 +288,30 @@ fn a_renewal_of_the_keys_needs_no_restart_and_leaves_the_mirror_protected() {
     assert_eq!(site.whole("db"), 0);
 
     let old = membership(&site, 1);
+    assert!(claim(&site, 1, "anna", "take"));
     site.does(0, &format!("cluster renew --keys --out {}", site.path("").display()));
-    for (member, name) in [(1, "node2"), (2, "witness")] {
-        let bundle = site.path(&format!("havre-{name}.bundle"));
-        site.does(member, &format!("cluster join {}", bundle.display()));
-    }
+    join_renewal(&site, 1, "node2");
+
+    // The witness was forgotten. The administrator is asked before it is locked out.
+    let finish = format!(
+        "echo no | script -qec '{} --state-dir {} cluster renew --finish' /dev/null || true",
+        program().display(),
+        site.cluster.state_dir(0).display()
+    );
+    let asked = site.shell(0, &finish);
+    assert!(asked.contains("Lock out witness, still running"), "{asked}");
+    assert!(membership(&site, 0).changes());
+    // Node2 already shows its new certificate, but its console has kept the running operation.
+    assert!(!claim(&site, 1, "paul", "take"), "the renewal has interrupted an operation");
+    claim(&site, 1, "anna", "release");
+    join_renewal(&site, 2, "witness");
     for node in [0, 1] {
         let is_used = || site.trace(node).contains("the renewed certificates are in use");
         until(|| is_used().then_some(()), || site.trace(node));
     }
-    (0..3).for_each(|member| drop(site.does(member, "cluster renew --finish")));
+    for member in 0..3 {
+        assert!(!site.does(member, "cluster renew --finish").contains("locked out"));
+    }
 
     let stale = site.path("stale.bundle");
     std::fs::write(&stale, old.bundle().text().expose()).expect("writes");
@@ -317,6 +334,36 @@ fn a_renewal_of_the_keys_needs_no_restart_and_leaves_the_mirror_protected() {
     site.says(1, "state", &["Your application is protected"]);
     site.cluster.power_off(0).expect("loses power");
     site.reaches(1, "db", &[State::Alone]);
+}
+
+#[test]
+fn the_end_of_a_renewal_locks_out_a_running_node_only_if_the_keys_are_new() {
+    let (mut site, _) = site();
+    site.start(0);
+    site.start(1);
+    site.commands(0, "-H node2 state");
+    let renew = format!("cluster renew --out {}", site.path("").display());
+    site.does(0, &renew);
+    assert!(site.refused(0, "cluster renew --finish").contains("has not joined: node2"));
+    site.does(0, &format!("{renew} --keys"));
+    assert!(site.does(0, "cluster renew --finish").contains("although still running: node2"));
+    site.says(0, "-H node2 state", &["not a member of this cluster"]);
+    join_renewal(&site, 1, "node2");
+    site.commands(0, "-H node2 state");
+}
+
+fn join_renewal(site: &OperatedCluster, member: usize, name: &str) {
+    let bundle = site.path(&format!("havre-{name}.bundle"));
+    site.does(member, &format!("cluster join {}", bundle.display()));
+}
+
+/// Takes or releases the claim that an operation holds on `db`. Returns whether it is granted.
+fn claim(site: &OperatedCluster, node: usize, by: &str, step: &str) -> bool {
+    let request = serde_json::json!({ "holder": { "by": by, "number": 1 }, "step": step });
+    let ask = async |client: AdminClient| {
+        client.post::<serde_json::Value>("/api/v1/settings/db/claim", &request).await
+    };
+    site.cluster.ask(node, ask).expect("the console replies").get("granted").is_some()
 }
 
 /// Starts node2 at its usual address, but as a member of another cluster. Both nodes must report

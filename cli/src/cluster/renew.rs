@@ -1,9 +1,17 @@
 //! `havre cluster renew` creates new certificates and keys, and later finishes the renewal.
 
-use std::{path::Path, time::SystemTime};
+use std::{
+    io::{self, IsTerminal},
+    path::Path,
+    time::{Duration, Instant, SystemTime},
+};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use havre_runtime::{
+    api::{
+        client::{AdminClient, ClientError},
+        routes::renewal::{self, RenewalProgress},
+    },
     events::time::unix_ms,
     network::cluster::{self, ClusterError, ClusterMembership},
     node::witness::disk,
@@ -11,6 +19,11 @@ use havre_runtime::{
 };
 
 use super::write_bundles;
+use crate::dialogue::Dialogue;
+
+/// A member that has just joined gets this long to notice its new bundle.
+const JOIN_LIMIT: Duration = Duration::from_secs(4);
+const JOIN_POLL: Duration = Duration::from_millis(250);
 
 /// The step that follows `havre cluster join` if the bundle comes from a renewal.
 pub(super) const AFTER_JOIN: &str = "when every member has joined, run `havre cluster renew \
@@ -43,15 +56,64 @@ pub(super) fn renew(dir: &Path, out: &Path, keys: bool) -> Result<()> {
 }
 
 pub(super) fn finish(dir: &Path) -> Result<()> {
+    let locked_out = match ClusterMembership::load(dir) {
+        Ok(own) if own.changes() => consider_members(dir, &own)?,
+        _ => String::new(),
+    };
     let of_witness = disk::finish_change(dir)?;
     let changed = match ClusterMembership::finish_change(dir) {
         // This machine is only a witness, so it has no membership as a node.
         Err(ClusterError::NotMember(_)) if !disk::clusters(dir)?.is_empty() => false,
         changed => changed?,
     };
-    print(if changed || of_witness > 0 {
-        "only the new keys and certificates are accepted here from now on\n"
+    let outcome = if changed || of_witness > 0 {
+        "only the new keys and certificates are accepted here from now on"
     } else {
-        "no change of keys or certificates is under way here\n"
-    })
+        "no change of keys or certificates is under way here"
+    };
+    print(&format!("{outcome}\n{locked_out}"))
+}
+
+/// Fails if finishing would lock out a running member by mistake. Returns what to say about the
+/// members that are locked out on purpose.
+fn consider_members(dir: &Path, own: &ClusterMembership) -> Result<String> {
+    let names = crate::block_on(not_joined(dir))?.join(", ");
+    if names.is_empty() {
+        return Ok(String::new());
+    }
+    let remedy = "run `havre cluster join` there with the new bundle";
+    let unfinished = format!(
+        "the renewal stays unfinished, because a running member has not joined: {names}; {remedy}"
+    );
+    // Only a new key is meant to exclude a machine. That machine may well be running, because it is
+    // compromised, so a script must be able to lock it out without a question.
+    let bundle = own.bundle();
+    ensure!(bundle.earlier.iter().any(|earlier| earlier.key != bundle.key), "{unfinished}");
+    let question = format!("Lock out {names}, still running with the old keys");
+    ensure!(!io::stdin().is_terminal() || Dialogue::Asking.agrees(&question)?, "{unfinished}");
+    Ok(format!(
+        "locked out, although still running: {names}; unless that machine is lost, {remedy}, \
+         because the applications are not protected without it\n"
+    ))
+}
+
+/// Returns the running members that lack the new bundle. Returns none if the local daemon cannot
+/// tell, because a renewal must be able to end without the daemon.
+async fn not_joined(dir: &Path) -> Result<Vec<String>> {
+    let (client, begun) = (AdminClient::of(dir), Instant::now());
+    let mut known = Vec::new();
+    loop {
+        let is_last = begun.elapsed() > JOIN_LIMIT;
+        match client.get::<RenewalProgress>(renewal::PATH).await {
+            Ok(progress) if progress.not_joined.is_empty() => return Ok(Vec::new()),
+            Ok(progress) => known = progress.not_joined,
+            Err(ClientError::NotRunning(_) | ClientError::UnknownRoute) => return Ok(known),
+            // The API restarts when the daemon notices its own new bundle.
+            Err(_) => {}
+        }
+        if is_last {
+            return Ok(known);
+        }
+        tokio::time::sleep(JOIN_POLL).await;
+    }
 }

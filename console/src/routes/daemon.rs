@@ -6,7 +6,7 @@ use havre_runtime::{
         ExplainReply, InstalledEntry, LogReply, NodeDescription, NodeNames, NodeSnapshot,
         RemovedModule, StagedConfiguration,
         configuration::StageQuery,
-        routes::{self, checks, quarantine, verification},
+        routes::{self, checks, quarantine, renewal, verification},
     },
     packages::setup::SetupReport,
     volume::{
@@ -66,6 +66,8 @@ pub(super) fn operations() -> Vec<ApiOperation> {
         post("/api/v1/modules/{name}/frozen", "Refreshes the frozen copy.")
             .takes::<FrozenRequest>()
             .answers::<()>(),
+        get(renewal::PATH, "The running members that have not joined a renewal.")
+            .answers::<renewal::RenewalProgress>(),
         post("/api/v1/reload", "Reloads the active modules."),
         post("/api/v1/failback/postpone", "Holds `defaultprim` back on this node for 15 s."),
         get("/api/v1/configurations", "The installed modules.").answers::<Vec<InstalledEntry>>(),

@@ -78,6 +78,11 @@ enum ClaimAnswer {
 pub(crate) struct SettingsClaims(Mutex<BTreeMap<String, (ClaimHolder, Instant)>>);
 
 impl SettingsClaims {
+    pub(crate) fn is_any_held(&self) -> bool {
+        let claims = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        claims.values().any(|(_, end)| *end > Instant::now())
+    }
+
     fn decide(&self, module: &str, request: &ClaimRequest, now: Instant) -> ClaimAnswer {
         let mut claims = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         claims.retain(|_, (_, end)| *end > now);

@@ -25,8 +25,10 @@ use thiserror::Error;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::TcpStream,
+    sync::watch,
     time::timeout,
 };
+use tokio_rustls::client::TlsStream;
 
 use self::door::MemberListener;
 use super::{configuration::grace_period, port};
@@ -106,7 +108,7 @@ impl RemoteNodes {
         Self { config, names, own, security, port, successor }
     }
 
-    /// Passes all further requests to `successor`, after a membership change.
+    /// Passes all further requests to `successor`, after a membership change or a renewal.
     pub(crate) fn pass_to(&self, successor: std::sync::Arc<Self>) {
         let _ = self.current().successor.set(successor);
     }
@@ -148,14 +150,7 @@ impl RemoteNodes {
             name: node.to_owned(),
             known: this.names.clone(),
         })?;
-        let stream = this.connect(id, node).await?;
-        let stream = match timeout(HANDSHAKE_TIMEOUT, this.security.connect(stream, id)).await {
-            Ok(stream) => stream?,
-            Err(_) => {
-                let limit = HANDSHAKE_TIMEOUT.as_secs();
-                return Err(silent(node, &format!("no TLS handshake within {limit} s")));
-            }
-        };
+        let stream = this.open(id, &this.security).await?;
         let mut request = Request::builder().method(method).uri(path).header(HOST, "havre");
         if let Some(content_type) = content_type {
             request = request.header(CONTENT_TYPE, content_type);
@@ -166,6 +161,24 @@ impl RemoteNodes {
             Ok(answer) => answer.map_err(|error| silent(node, &error)),
             Err(_) => Err(silent(node, &format!("no answer within {} s", limit.as_secs()))),
         }
+    }
+
+    /// Returns whether a node runs, and has only a certificate that `security` has replaced.
+    pub(crate) async fn is_outdated(&self, id: NodeId, security: &StreamSecurity) -> bool {
+        let opened = self.current().open(id, security).await;
+        opened.is_ok_and(|stream| !security.is_current(&stream, id))
+    }
+
+    async fn open(
+        &self,
+        id: NodeId,
+        security: &StreamSecurity,
+    ) -> Result<TlsStream<TcpStream>, RemoteError> {
+        let node = self.config.name_of(id);
+        let stream = self.connect(id, node).await?;
+        let opened = timeout(HANDSHAKE_TIMEOUT, security.connect(stream, id)).await;
+        let limit = HANDSHAKE_TIMEOUT.as_secs();
+        Ok(opened.map_err(|_| silent(node, &format!("no TLS handshake within {limit} s")))??)
     }
 
     async fn connect(&self, id: NodeId, node: &str) -> Result<TcpStream, RemoteError> {
@@ -244,7 +257,7 @@ where
 
 /// Serves `router` to the members of the cluster on `port`, on all addresses of this machine. If
 /// the port is in use, logs a warning and retries until the port is free.
-pub async fn serve(port: u16, security: StreamSecurity, router: Router) {
+pub async fn serve(port: u16, security: watch::Receiver<StreamSecurity>, router: Router) {
     let warning = "cannot accept commands from other nodes: free the port, or choose another on \
         every node with `havre daemon --admin-port`";
     let listener = port::open(port, "commands of other nodes", warning).await;

@@ -12,6 +12,7 @@
 //! | `GET /api/v1/modules/NAME/explain?client=&client_port=&to=&protocol=&port=` | `ExplainReply` |
 //! | `GET /api/v1/log?count=&all=` | [`LogReply`] with the node's own log |
 //! | `POST /api/v1/modules/NAME/log?level=I\|E\|W` with a text | 202 once the text is logged |
+//! | `GET /api/v1/renewal` | see [`renewal`] |
 //! | `GET /api/v1/about` | [`NodeDescription`] |
 //! | `GET /api/v1/commands?count=` | [`LogReply`] with the commands that this node received |
 //! | `POST /api/v1/reload` | 202 once the active modules have been reloaded |
@@ -27,6 +28,7 @@ pub mod checks;
 mod frozen;
 mod promotion;
 pub mod quarantine;
+pub mod renewal;
 pub mod verification;
 
 use std::{collections::BTreeMap, net::IpAddr, path::PathBuf, sync::Arc};
@@ -209,6 +211,7 @@ pub fn node_routes(api: Api) -> Router {
         .merge(checks::routes())
         .merge(frozen::routes())
         .merge(quarantine::routes())
+        .merge(renewal::routes())
         .merge(verification::routes())
         .merge(configuration::routes())
         .with_state(Arc::new(api))

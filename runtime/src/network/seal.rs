@@ -245,6 +245,13 @@ struct SenderSession {
     recent: VecDeque<u64>,
 }
 
+/// The cluster key and the counter of a member's newest datagram.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct HeardKey {
+    pub(crate) key: ClusterKey,
+    counter: u64,
+}
+
 /// A datagram that was sealed with a member's key. It may still be a replay or come from a clone.
 struct AuthenticDatagram {
     header: DatagramHeader,
@@ -279,6 +286,12 @@ impl Sealer {
         let arrivals = std::mem::take(&mut self.identity.arrivals);
         self.identity = MemberIdentity { arrivals, ..installed };
         self.own_keys.clear();
+    }
+
+    /// Returns the last sign of life of the witness, if it has been heard in this run.
+    pub(crate) fn witness_heard(&self) -> Option<HeardKey> {
+        let session = self.heard.get(&NodeId::WITNESS)?;
+        Some(HeardKey { key: session.master.clone(), counter: session.window.highest() })
     }
 
     pub(crate) const fn run(&self) -> u64 {

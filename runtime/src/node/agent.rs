@@ -373,6 +373,10 @@ where
                 self.sealer.switch_keys(*identity);
                 true
             }
+            Some(InboxMessage::WitnessHeard(reply)) => {
+                drop(reply.send(self.sealer.witness_heard()));
+                true
+            }
             Some(InboxMessage::Volume { module, event }) => {
                 self.step(now, NodeInput::Volume { module, event });
                 true

@@ -166,6 +166,8 @@ pub struct RunningConsole {
     /// The routes that the console adds to the API for root and for the other nodes.
     pub routes: Router,
     pub thread: ServiceThread,
+    /// Returns whether a restart of the console would interrupt a change of an application.
+    pub is_busy: Box<dyn Fn() -> bool + Send>,
 }
 
 /// The console's default TCP port.
@@ -409,8 +411,14 @@ async fn attend<P: Platform>(
                     }
                 },
                 Some(installed) = renewals.recv() => {
-                    if let Err(error) = renew(platform, installed, live, services).await {
+                    if let Err(error) = renew(installed, live, services) {
                         error!("cannot use the renewed certificates: {error:#}");
+                    }
+                }
+                () = services.restart_due() => {
+                    match services.restart(platform, &live.membership).await {
+                        Ok(()) => info!("the renewed certificates are in use"),
+                        Err(error) => error!("cannot restart the API after a renewal: {error:#}"),
                     }
                 }
                 module = live.next_abandoned() => drop(live.end_incoming(module).await),
@@ -425,15 +433,13 @@ async fn attend<P: Platform>(
     }
 }
 
-async fn renew<P: Platform>(
-    platform: &P,
+fn renew<O: Os>(
     installed: ClusterMembership,
-    live: &mut RunningModules<P::Os>,
+    live: &mut RunningModules<O>,
     services: &mut DaemonServices,
 ) -> Result<()> {
     if live.renew(installed)? {
-        services.restart(platform, &live.membership).await?;
-        info!("the renewed certificates are in use");
+        services.renew(&live.membership)?;
     }
     Ok(())
 }

@@ -64,7 +64,7 @@ struct PendingConnection {
 
 /// The state that all connections share.
 struct ListenerState {
-    security: StreamSecurity,
+    security: watch::Receiver<StreamSecurity>,
     router: Router,
     request_slots: Semaphore,
     refusals: Mutex<FailedConnections>,
@@ -80,7 +80,7 @@ pub(super) struct MemberListener {
 }
 
 impl MemberListener {
-    pub(super) fn new(security: StreamSecurity, router: Router) -> Self {
+    pub(super) fn new(security: watch::Receiver<StreamSecurity>, router: Router) -> Self {
         let (request_slots, refusal_counted) = (Semaphore::new(REQUESTS_MAX), Notify::new());
         let shared = ListenerState {
             security,
@@ -126,7 +126,8 @@ impl MemberListener {
             introduces_itself: is_at(connection, ConnectionStage::Handshaking),
         };
         let present: Vec<UnverifiedConnection> = self.pending.iter().map(as_unverified).collect();
-        if let Some(index) = must_go(&present, from, self.shared.security.member_addresses()) {
+        let surplus = must_go(&present, from, self.shared.security.borrow().member_addresses());
+        if let Some(index) = surplus {
             let evicted = self.pending.remove(index);
             // The connection's task runs on this thread, so the handshake cannot have completed
             // after `must_go` chose the connection.
@@ -170,7 +171,7 @@ impl ListenerState {
         };
         stage.send_replace(ConnectionStage::Known);
         let Ok(_slot) = self.request_slots.acquire().await else { return };
-        let caller = Caller(format!("root@{}", self.security.name_in_words(node)));
+        let caller = Caller(format!("root@{}", self.security.borrow().name_in_words(node)));
         let router = TowerToHyperService::new(self.router.clone());
         // A layer for the caller would rebuild every route for each connection.
         let service = service_fn(move |mut request: Request<Incoming>| {
@@ -189,8 +190,9 @@ impl ListenerState {
         stream: TcpStream,
         stage: &watch::Sender<ConnectionStage>,
     ) -> Result<(NodeId, TlsStream<TcpStream>), TlsError> {
-        let begun = self.security.begin(stream).await?;
+        let security = self.security.borrow().clone();
+        let begun = security.begin(stream).await?;
         stage.send_replace(ConnectionStage::Handshaking);
-        self.security.finish(begun).await
+        security.finish(begun).await
     }
 }

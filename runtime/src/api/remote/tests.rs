@@ -52,7 +52,7 @@ fn with_server(server: &ClusterMembership, test: impl AsyncFnOnce(u16)) {
     runtime.block_on(async {
         let port = free_port();
         let security = server.stream_security().expect("secure");
-        let serving = tokio::spawn(serve(port, security, router()));
+        let serving = tokio::spawn(serve(port, watch::channel(security).1, router()));
         tokio::task::yield_now().await;
         test(port).await;
         serving.abort();

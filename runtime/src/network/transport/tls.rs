@@ -9,9 +9,11 @@ use havre_core::ids::NodeId;
 use rustls::{
     CertificateError, CipherSuite, ClientConfig, ConfigBuilder, Error as RustlsError, NamedGroup,
     RootCertStore, ServerConfig, WantsVerifier,
-    client::{ResolvesClientCert, WebPkiServerVerifier, verify_server_name},
+    client::{
+        ResolvesClientCert, WebPkiServerVerifier, danger::ServerCertVerifier, verify_server_name,
+    },
     crypto::CryptoProvider,
-    pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject},
+    pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject},
     server::{Acceptor, ParsedCertificate, WebPkiClientVerifier, danger::ClientCertVerifier},
     sign::CertifiedKey,
 };
@@ -296,6 +298,17 @@ impl StreamSecurity {
         let name = self.name_of(peer).ok_or(TlsError::UnknownNode)?;
         let connected = TlsConnector::from(self.client()).connect(name, stream).await;
         connected.map_err(|error| explain(&error, expected))
+    }
+
+    /// Returns whether `peer` has presented a certificate of the current CA on `stream`, rather
+    /// than one from before an unfinished renewal.
+    pub(crate) fn is_current<S>(&self, stream: &client::TlsStream<S>, peer: NodeId) -> bool {
+        let verify = || {
+            let shown = stream.get_ref().1.peer_certificates()?.first()?;
+            let verifier = self.present.server_verifier(&Arc::new(provider())).ok()?;
+            verifier.verify_server_cert(shown, &[], &self.name_of(peer)?, &[], UnixTime::now()).ok()
+        };
+        verify().is_some()
     }
 
     /// Performs the server handshake on an open stream, and returns which member the client is.

@@ -13,7 +13,7 @@ use havre_core::{
 use thiserror::Error;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::network::seal::MemberIdentity;
+use crate::network::seal::{HeardKey, MemberIdentity};
 
 /// The agent has exited because the daemon is stopping.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
@@ -31,6 +31,7 @@ pub(super) enum InboxMessage {
     Subscribe(ReconfigurationSink),
     ExpectWitness(Option<Box<ClusterConfig>>),
     SwitchKeys(Box<MemberIdentity>),
+    WitnessHeard(oneshot::Sender<Option<HeardKey>>),
     Stop,
 }
 
@@ -130,6 +131,13 @@ impl Inbox {
     /// Seals and opens datagrams with the keys of a renewal.
     pub(crate) fn switch_keys(&self, identity: MemberIdentity) {
         let _ = self.sender.send(InboxMessage::SwitchKeys(Box::new(identity)));
+    }
+
+    /// Returns the key with which the witness has last replied, or `None` if it never has.
+    pub(crate) async fn witness_heard(&self) -> Result<Option<HeardKey>, AgentGone> {
+        let (reply, replied) = oneshot::channel();
+        self.sender.send(InboxMessage::WitnessHeard(reply)).map_err(|_| AgentGone)?;
+        replied.await.map_err(|_| AgentGone)
     }
 
     /// Returns the messages of membership changes that arrive from now on. If more than `limit` are

@@ -1,9 +1,10 @@
 //! Runs the daemon's API and its console, each on a thread of its own. Both start again after a
 //! membership change or a renewal, so that they use the new addresses and certificates.
 
-use std::{fs, sync::Arc};
+use std::{fs, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result};
+use tokio::{sync::watch, time::Instant};
 use tracing::error;
 
 use super::{ConsoleContext, Platform, Ports, RunningConsole, layout::LayoutDesk};
@@ -18,16 +19,35 @@ use crate::{
     node::server::on_a_thread,
 };
 
+/// After a renewal, the console gets this long to finish a running operation. The limit matters
+/// because the console's sessions depend on the cluster's key, which may have been stolen.
+const OPERATION_LIMIT: Duration = Duration::from_mins(10);
+const OPERATION_POLL: Duration = Duration::from_millis(250);
+
 pub(super) struct DaemonServices {
     api: Api,
     layouts: LayoutDesk,
     ports: Ports,
     threads: Vec<ServiceThread>,
+    /// The certificates of the admin port.
+    security: Option<watch::Sender<StreamSecurity>>,
+    is_console_busy: Option<Box<dyn Fn() -> bool + Send>>,
+    /// The time of the first renewal since the services have started.
+    renewed_at: Option<Instant>,
 }
 
 impl DaemonServices {
     pub(super) const fn new(api: Api, layouts: LayoutDesk, ports: Ports) -> Self {
-        Self { api, layouts, ports, threads: Vec::new() }
+        let threads = Vec::new();
+        Self {
+            api,
+            layouts,
+            ports,
+            threads,
+            security: None,
+            is_console_busy: None,
+            renewed_at: None,
+        }
     }
 
     pub(super) fn start<P: Platform>(
@@ -47,13 +67,43 @@ impl DaemonServices {
             );
             None
         });
-        let console = console.map(|RunningConsole { routes, thread }| {
+        let console = console.map(|RunningConsole { routes, thread, is_busy }| {
             api.console = routes;
+            self.is_console_busy = Some(is_busy);
             thread
         });
-        let api = serve_api::<P>(api, membership.stream_security()?, ports)?;
+        let security = self.security.insert(watch::Sender::new(membership.stream_security()?));
+        let api = serve_api::<P>(api, security.subscribe(), ports)?;
         let _ = fs::remove_file(local::restart_marker(&self.api.state_dir));
         self.threads = [api].into_iter().chain(console).collect();
+        Ok(())
+    }
+
+    /// Uses new certificates between the nodes at once. The console takes the new keys when it
+    /// restarts, see [`restart_due`](Self::restart_due).
+    pub(super) fn renew(&mut self, membership: &ClusterMembership) -> Result<()> {
+        self.renewed_at.get_or_insert_with(Instant::now);
+        if let Some(security) = &self.security {
+            security.send_replace(membership.stream_security()?);
+        }
+        self.switch_neighbours(membership)
+    }
+
+    /// Waits until a renewal calls for a restart, and the console runs no operation that might have
+    /// stopped an application. The future may be dropped at any time.
+    pub(super) async fn restart_due(&self) {
+        let Some(renewed_at) = self.renewed_at else { return std::future::pending().await };
+        let is_busy = || self.is_console_busy.as_ref().is_some_and(|is_busy| is_busy());
+        while is_busy() && renewed_at.elapsed() < OPERATION_LIMIT {
+            tokio::time::sleep(OPERATION_POLL).await;
+        }
+    }
+
+    fn switch_neighbours(&self, membership: &ClusterMembership) -> Result<()> {
+        if let (Some(old), Some(new)) = (&self.api.neighbours, neighbours(membership, self.ports)?)
+        {
+            old.pass_to(new);
+        }
         Ok(())
     }
 
@@ -62,10 +112,8 @@ impl DaemonServices {
         platform: &P,
         membership: &ClusterMembership,
     ) -> Result<()> {
-        if let (Some(old), Some(new)) = (&self.api.neighbours, neighbours(membership, self.ports)?)
-        {
-            old.pass_to(new);
-        }
+        (self.renewed_at, self.is_console_busy) = (None, None);
+        self.switch_neighbours(membership)?;
         // Dropping a service waits for its thread, which must not stall the agent.
         let threads = std::mem::take(&mut self.threads);
         let marker = local::restart_marker(&self.api.state_dir);
@@ -94,7 +142,7 @@ pub(super) fn neighbours(
 #[cfg_attr(unix, expect(clippy::extra_unused_type_parameters, reason = "only Windows uses `P`"))]
 fn serve_api<P: Platform>(
     api: Api,
-    security: StreamSecurity,
+    security: watch::Receiver<StreamSecurity>,
     ports: Ports,
 ) -> Result<ServiceThread> {
     let socket = local::socket(&api.state_dir);
