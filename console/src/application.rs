@@ -13,7 +13,7 @@ use axum::{
     response::{IntoResponse, Response},
     routing::{get, post},
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use self::action::ActionOffer;
 use crate::{
@@ -81,7 +81,7 @@ async fn application(visit: Visit, Path(name): Path<String>) -> Response {
 }
 
 /// Renders the table of actions. An action that is not possible stays visible, with the reason.
-fn actions(visit: &Visit, offers: &[ActionOffer<'_>]) -> Markup {
+fn actions(visit: &Visit, offers: &[ActionOffer<'_>]) -> Html {
     let table = |rare: bool| {
         html! {
             table.stack.actions {
@@ -108,7 +108,7 @@ pub(crate) fn verdict(
     l: Language,
     cluster_status: &ClusterStatus,
     module: &ModuleOverview,
-) -> Markup {
+) -> Html {
     let (texts, protection) = (sentences::of(l, cluster_status, module), module.verdict.protection);
     let word = sentences::protection(l, protection);
     note(
@@ -118,7 +118,7 @@ pub(crate) fn verdict(
 }
 
 /// Renders the links to the pages for choosing data and for re-enabling the witness, if they apply.
-pub(crate) fn choice(visit: &Visit, module: &ModuleOverview) -> Markup {
+pub(crate) fn choice(visit: &Visit, module: &ModuleOverview) -> Html {
     let (l, must) = (visit.language, ActionOffer::waits_for_choice(module));
     html! {
         @if module.verdict.needs_choice_of_data() && visit.may(AccountRole::Control) {

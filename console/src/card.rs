@@ -12,7 +12,7 @@ use havre_core::{
     verdict::{DataChoice, Protection, VerdictCause},
 };
 use havre_runtime::events::time::unix_ms;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::{
     cluster_status::{ClusterStatus, ModuleOverview, sentences},
@@ -84,12 +84,12 @@ pub(crate) fn is_mirror(cluster_status: &ClusterStatus, module: &ModuleOverview)
     statuses(cluster_status, module).any(|status| status.farm.is_none() && status.peers.len() == 1)
 }
 
-pub(crate) fn addresses(l: Language, module: &ModuleOverview) -> Markup {
+pub(crate) fn addresses(l: Language, module: &ModuleOverview) -> Html {
     let all: Vec<String> = module.addresses().iter().map(ToString::to_string).collect();
     html! { @if !all.is_empty() { span.help { (words::users_use(l, all.join(", "))) } } }
 }
 
-pub(crate) fn graphs_link(l: Language, module: &ModuleOverview) -> Markup {
+pub(crate) fn graphs_link(l: Language, module: &ModuleOverview) -> Html {
     html! { a href={ "/modules/" (module.name) "/graphs" } { (page::words::graphs(l)) } }
 }
 
@@ -98,7 +98,7 @@ pub(crate) fn servers(
     l: Language,
     cluster_status: &ClusterStatus,
     module: &ModuleOverview,
-) -> Markup {
+) -> Html {
     let rfs = module.installed.as_ref().and_then(|own| own.config.rfs.as_ref());
     html! {
         (roles(l, cluster_status, module))
@@ -114,11 +114,7 @@ pub(crate) fn servers(
     }
 }
 
-pub(crate) fn roles(
-    l: Language,
-    cluster_status: &ClusterStatus,
-    module: &ModuleOverview,
-) -> Markup {
+pub(crate) fn roles(l: Language, cluster_status: &ClusterStatus, module: &ModuleOverview) -> Html {
     let server = |node: &String| server(l, cluster_status, module, node);
     html! {
         @match &module.members[..] {
@@ -137,7 +133,7 @@ fn server(
     cluster_status: &ClusterStatus,
     module: &ModuleOverview,
     node: &String,
-) -> Markup {
+) -> Html {
     let (seen, reported) =
         (seen(cluster_status, module, node), cluster_status.status(node, &module.name));
     let status = seen.and(reported);
@@ -194,7 +190,7 @@ fn facts(
     module: &ModuleOverview,
     node: &str,
     status: &ModuleStatus,
-) -> Markup {
+) -> Html {
     // After a split brain, each node believes that its own copy is up to date.
     let has_diverged = module.verdict.choice == Some(DataChoice::Diverged);
     // A node that receives no heartbeats cannot know whether its peer has continued without it.
@@ -219,7 +215,7 @@ fn facts(
     }
 }
 
-fn share(l: Language, farm: &FarmStatus) -> Markup {
+fn share(l: Language, farm: &FarmStatus) -> Html {
     html! {
         @for group in &farm.groups {
             label.small {
@@ -233,7 +229,7 @@ fn share(l: Language, farm: &FarmStatus) -> Markup {
 }
 
 /// Renders the link between the two servers of a mirror: replicating, resyncing, idle or cut.
-fn wire(l: Language, cluster_status: &ClusterStatus, module: &ModuleOverview) -> Markup {
+fn wire(l: Language, cluster_status: &ClusterStatus, module: &ModuleOverview) -> Html {
     const CUT: &str = "M4 15h46m40 0h46M60 4l20 22m0-22L60 26";
     const IDLE: &str = "M4 15h132";
     let any = |test: fn(&ModuleStatus) -> bool| statuses(cluster_status, module).any(test);
@@ -257,10 +253,10 @@ fn wire(l: Language, cluster_status: &ClusterStatus, module: &ModuleOverview) ->
 }
 
 /// Renders the progress of a resync. Only the primary knows the progress.
-fn progress(l: Language, cluster_status: &ClusterStatus, module: &ModuleOverview) -> Markup {
+fn progress(l: Language, cluster_status: &ClusterStatus, module: &ModuleOverview) -> Html {
     let known = statuses(cluster_status, module).filter_map(|status| status.resync);
     let known = known.max_by_key(|copy| copy.bytes_total).filter(|copy| copy.bytes_total > 0);
-    let Some(copy) = known else { return Markup::default() };
+    let Some(copy) = known else { return Html::default() };
     // Show a percentage, not bytes. The total is the sum of the bytes to compare and the bytes to
     // copy, so users could see a figure that exceeds the size of their data.
     let percent = (copy.bytes_done.saturating_mul(100) / copy.bytes_total).min(100);

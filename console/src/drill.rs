@@ -29,7 +29,7 @@ use axum::{
     Extension, Json,
     extract::{Path, Query, State},
     http::StatusCode,
-    response::Html,
+    response,
     routing::{get, post},
 };
 use havre_runtime::api::routes::{Caller, RefusedRequest};
@@ -146,8 +146,9 @@ async fn printed(
     l: Language,
     Path(name): Path<String>,
     Query(query): Query<ReportQuery>,
-) -> Result<Html<String>, RefusedRequest> {
+) -> Result<response::Html<String>, RefusedRequest> {
     let l = query.language.unwrap_or(l);
     let page = report::standalone(&console, l, &name).await;
-    page.map(Html).ok_or_else(|| RefusedRequest::new(StatusCode::NOT_FOUND, words::none_yet(l)))
+    page.map(response::Html)
+        .ok_or_else(|| RefusedRequest::new(StatusCode::NOT_FOUND, words::none_yet(l)))
 }

@@ -11,7 +11,7 @@ use havre_core::{
     verdict::{Protection, VerdictCause},
 };
 use havre_runtime::system::tasks;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::{
     application::{
@@ -43,7 +43,7 @@ pub(crate) fn routes(table: &mut RouteTable) {
     table.page(AccountRole::Monitor, "/", get(overview));
 }
 
-async fn overview(visit: Visit) -> Markup {
+async fn overview(visit: Visit) -> Html {
     let (l, cluster_status) = (visit.language, visit.console.cluster_status());
     let all = &cluster_status.modules;
     let has_card =
@@ -86,14 +86,14 @@ async fn overview(visit: Visit) -> Markup {
 }
 
 /// Renders the module's last incident. Returns `None` while the logs are still being read.
-async fn last_incident(visit: &Visit, module: &ModuleOverview) -> Option<Markup> {
+async fn last_incident(visit: &Visit, module: &ModuleOverview) -> Option<Html> {
     let (l, console, name) = (visit.language, visit.console.clone(), module.name.clone());
     let read = tasks::spawn(async move { history::last_incident(&console, l, &name).await });
     let last = tokio::time::timeout(HISTORY_LIMIT, read).await.ok()?.ok().flatten();
     Some(html! { @if let Some((ms, what)) = last { p.help { (moment(ms)) " · " (what) } } })
 }
 
-fn summary(visit: &Visit, cluster_status: &ClusterStatus) -> Markup {
+fn summary(visit: &Visit, cluster_status: &ClusterStatus) -> Html {
     let l = visit.language;
     let Some(worst) = cluster_status.modules.first() else {
         let own = cluster_status.node(visit.console.own_name());
@@ -124,7 +124,7 @@ fn summary(visit: &Visit, cluster_status: &ClusterStatus) -> Markup {
     }
 }
 
-fn table(l: Language, modules: &[ModuleOverview]) -> Markup {
+fn table(l: Language, modules: &[ModuleOverview]) -> Html {
     let titles = [words::application, words::protection, words::runs_on, words::virtual_address];
     html! {
         div.card {
@@ -146,7 +146,7 @@ fn table(l: Language, modules: &[ModuleOverview]) -> Markup {
 }
 
 /// Renders every node and the witness, each with its addresses and whether it responds.
-fn machines(visit: &Visit, cluster_status: &ClusterStatus) -> Markup {
+fn machines(visit: &Visit, cluster_status: &ClusterStatus) -> Html {
     let (l, cluster) = (visit.language, visit.console.membership.config());
     let machine = |name: &str, addresses: String, responds: Option<bool>| {
         let (tone, state) = match responds {
@@ -179,7 +179,7 @@ fn machines(visit: &Visit, cluster_status: &ClusterStatus) -> Markup {
 }
 
 /// Renders the buttons of a card. The safe remedy comes before any option that may lose data.
-fn next_steps(visit: &Visit, cluster_status: &ClusterStatus, module: &ModuleOverview) -> Markup {
+fn next_steps(visit: &Visit, cluster_status: &ClusterStatus, module: &ModuleOverview) -> Html {
     let (l, name) = (visit.language, &module.name);
     let offer = |kind, node| ActionOffer::new(visit, cluster_status, module, kind, node);
     let link = |path: &str, label: String| html! { a.btn.main href=(path) { (label) } };

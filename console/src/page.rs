@@ -7,7 +7,7 @@ mod help;
 pub mod parts;
 pub(crate) mod words;
 
-use maud::{DOCTYPE, Markup, html};
+use maud::{DOCTYPE, Html, html};
 
 use self::parts::{Tone, icon};
 use crate::{
@@ -66,7 +66,7 @@ const NAVIGATION: [(Screen, &str, Label); 6] = [
 ];
 
 /// Renders a page for a signed-in user. `content` must contain the page's `h1`.
-pub(crate) fn whole(visit: &Visit, screen: Screen, title: &str, content: Markup) -> Markup {
+pub(crate) fn whole(visit: &Visit, screen: Screen, title: &str, content: Html) -> Html {
     let (l, console) = (visit.language, &visit.console);
     let section = if screen == Screen::Log { Screen::History } else { screen };
     let body = html! {
@@ -100,7 +100,7 @@ pub(crate) fn whole(visit: &Visit, screen: Screen, title: &str, content: Markup)
 
 /// Renders a page for a visitor who is not signed in. The page updates itself only while it
 /// contains an element that is marked `data-refresh`.
-pub(crate) fn bare(language: Language, title: &str, content: Markup) -> Markup {
+pub(crate) fn bare(language: Language, title: &str, content: Html) -> Html {
     let body = html! {
         header.top { span.brand { "Havre" } div.who { (help::link(language, "console")) } }
         main { div #content .stacked { (content) } }
@@ -108,7 +108,7 @@ pub(crate) fn bare(language: Language, title: &str, content: Markup) -> Markup {
     document(language, title, body)
 }
 
-fn document(l: Language, title: &str, body: Markup) -> Markup {
+fn document(l: Language, title: &str, body: Html) -> Html {
     html! {
         (DOCTYPE)
         html lang=(l.code()) {
@@ -140,7 +140,7 @@ fn document(l: Language, title: &str, body: Markup) -> Markup {
 }
 
 /// Renders the name of the signed-in user, and the dialog that unlocks an idle session.
-fn account(visit: &Visit) -> Markup {
+fn account(visit: &Visit) -> Html {
     let l = visit.language;
     html! {
         span #person data-region { (visit.name) " (" (visit.role.word()) ")" }
@@ -164,7 +164,7 @@ fn account(visit: &Visit) -> Markup {
     }
 }
 
-fn strip(visit: &Visit) -> Markup {
+fn strip(visit: &Visit) -> Html {
     let cluster_status = visit.console.cluster_status();
     html! {
         div #strip data-region role="status" {
@@ -193,7 +193,7 @@ pub(crate) fn headline(l: Language, status: &ClusterStatus, worst: &ModuleOvervi
 
 /// Renders the hidden notice for a lost connection. Every page includes the notice in advance,
 /// because the node could not send it after the connection is lost.
-fn lost(visit: &Visit) -> Markup {
+fn lost(visit: &Visit) -> Html {
     let (l, console) = (visit.language, &visit.console);
     html! {
         div #lost .stacked role="alert" hidden {

@@ -18,7 +18,7 @@ use havre_runtime::{
         QuarantineConsent, QuarantineFolder, QuarantineQuestion, QuarantineReport,
     },
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 
 use crate::{
@@ -46,11 +46,7 @@ fn path_of(module: &str) -> String {
 }
 
 /// Renders the button that leads to this page, if there are files or a paused resync to review.
-pub(crate) fn link(
-    visit: &Visit,
-    cluster_status: &ClusterStatus,
-    module: &ModuleOverview,
-) -> Markup {
+pub(crate) fn link(visit: &Visit, cluster_status: &ClusterStatus, module: &ModuleOverview) -> Html {
     let label = match cluster_status.is_resync_paused(module) {
         true => Some(words::review_resync(visit.language)),
         false => (module.quarantined_files() > 0).then(|| words::review_files(visit.language)),
@@ -111,7 +107,7 @@ async fn show(visit: Visit, Path(name): Path<String>) -> Response {
     page::whole(&visit, Screen::Application, &words::title(l, &name), content).into_response()
 }
 
-fn server(l: Language, module: &str, node: &str, report: &QuarantineReport) -> Markup {
+fn server(l: Language, module: &str, node: &str, report: &QuarantineReport) -> Html {
     html! {
         @if let Some(asked) = &report.question { (question(l, module, node, asked)) }
         @else if report.folders.is_empty() { (fact(Tone::Ok, words::nothing(l))) }
@@ -126,7 +122,7 @@ fn server(l: Language, module: &str, node: &str, report: &QuarantineReport) -> M
     }
 }
 
-fn question(l: Language, module: &str, node: &str, asked: &QuarantineQuestion) -> Markup {
+fn question(l: Language, module: &str, node: &str, asked: &QuarantineQuestion) -> Html {
     let text = concern_text(l, &asked.place, node, asked.concern, &asked.sides);
     html! {
         form.stacked method="post" action={ (path_of(module)) "/confirm" } {
@@ -142,7 +138,7 @@ fn question(l: Language, module: &str, node: &str, asked: &QuarantineQuestion) -
     }
 }
 
-fn folder(l: Language, folder: &QuarantineFolder) -> Markup {
+fn folder(l: Language, folder: &QuarantineFolder) -> Html {
     let heads = [words::file(l), words::size(l), words::modified(l)];
     let (tone, state) = match folder.is_acknowledged {
         true => (Tone::Off, words::acknowledged(l, folder.entries)),

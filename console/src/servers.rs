@@ -14,7 +14,7 @@ mod support;
 mod words;
 
 use axum::routing::get;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::{
     page::{
@@ -31,7 +31,7 @@ pub(crate) fn routes(table: &mut RouteTable) {
     support::routes(table);
 }
 
-async fn show(visit: Visit) -> Markup {
+async fn show(visit: Visit) -> Html {
     let (l, console) = (visit.language, &visit.console);
     let (cluster_status, facts) = (console.cluster_status(), facts::known(console));
     let findings = finding::all(&cluster_status);

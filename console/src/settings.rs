@@ -36,7 +36,7 @@ use axum::{
 pub(crate) use editor::withheld;
 use havre_core::config::text::TEXT_BYTES_MAX;
 pub(crate) use items::title_of;
-use maud::{Markup, html};
+use maud::{Html, html};
 pub(crate) use refusal::SettingsRefusal;
 
 use crate::{
@@ -74,7 +74,7 @@ fn path_of(module: &str) -> String {
     format!("/modules/{module}/settings")
 }
 
-async fn list(visit: Visit, Query(notice): Query<removal::RemovalNotice>) -> Markup {
+async fn list(visit: Visit, Query(notice): Query<removal::RemovalNotice>) -> Html {
     let (l, cluster_status) = (visit.language, visit.console.cluster_status());
     let mut modules: Vec<_> = cluster_status.modules.iter().collect();
     modules.sort_by_key(|module| &module.name);

@@ -17,7 +17,7 @@ use havre_runtime::{
     api::client::AdminClient,
     volume::verification::{VerificationActivity, VerificationReport, VerifyCommand},
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 
 use crate::{
@@ -43,11 +43,7 @@ fn path_of(module: &str) -> String {
 }
 
 /// Renders the link to this page, if the application replicates data.
-pub(crate) fn link(
-    visit: &Visit,
-    cluster_status: &ClusterStatus,
-    module: &ModuleOverview,
-) -> Markup {
+pub(crate) fn link(visit: &Visit, cluster_status: &ClusterStatus, module: &ModuleOverview) -> Html {
     let mut statuses =
         module.members.iter().filter_map(|node| cluster_status.status(node, &module.name));
     let replicates = statuses.any(|it| it.safeguards.as_ref().is_some_and(|it| it.replicated));
@@ -59,7 +55,7 @@ pub(crate) fn link(
 }
 
 /// Renders the button that leads to this page, if the copies differ.
-pub(crate) fn review(visit: &Visit, module: &ModuleOverview) -> Markup {
+pub(crate) fn review(visit: &Visit, module: &ModuleOverview) -> Html {
     let differs = matches!(
         module.verdict.cause,
         VerdictCause::Impeded { impediment: Impediment::CopiesDiffer { .. }, .. }
@@ -104,7 +100,7 @@ async fn show(visit: Visit, Path(name): Path<String>) -> Response {
     page::whole(&visit, Screen::Application, &words::title(l, &name), content).into_response()
 }
 
-fn state(l: Language, report: &VerificationReport) -> Markup {
+fn state(l: Language, report: &VerificationReport) -> Html {
     let activity = match report.activity {
         VerificationActivity::Idle => None,
         VerificationActivity::Running => Some(words::running(l)),
@@ -141,7 +137,7 @@ fn state(l: Language, report: &VerificationReport) -> Markup {
     }
 }
 
-fn commands(l: Language, module: &str, report: &VerificationReport) -> Markup {
+fn commands(l: Language, module: &str, report: &VerificationReport) -> Html {
     use VerificationActivity::{Idle, Paused, Repairing, Running, RunningSlowly};
     let button = |verify_command: VerifyCommand, class: &str, label: String| {
         html! {

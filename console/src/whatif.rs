@@ -20,7 +20,7 @@ use axum::{
     routing::get,
 };
 use havre_runtime::{packages::InstalledModule, system::tasks};
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 use tokio::{process::Command, sync::Semaphore};
 
@@ -101,7 +101,7 @@ pub(crate) fn routes(table: &mut RouteTable) {
 }
 
 /// Renders the link to this page, if this node can simulate the application.
-pub(crate) fn link(l: Language, module: &ModuleOverview) -> Markup {
+pub(crate) fn link(l: Language, module: &ModuleOverview) -> Html {
     html! {
         @if cfg!(target_os = "linux") && module.installed.is_some() && module.members.len() > 1 {
             a href={ "/modules/" (module.name) "/whatif" } { (words::what_if(l)) }
@@ -167,7 +167,7 @@ async fn show(visit: Visit, Path(name): Path<String>) -> Response {
     page::whole(&visit, Screen::WhatIf, &title, content).into_response()
 }
 
-fn prediction(l: Language, found: &Prediction) -> Markup {
+fn prediction(l: Language, found: &Prediction) -> Html {
     let pairs = Vec::from_iter(found.pairs.iter().filter(|row| row.surprising));
     let faults = |label: String, codes: &[String]| {
         let rows = found.single_faults.iter().filter(|row| codes.contains(&row.faults[0]));
@@ -192,7 +192,7 @@ fn prediction(l: Language, found: &Prediction) -> Markup {
     }
 }
 
-fn table(l: Language, rows: &[&PredictedRow]) -> Markup {
+fn table(l: Language, rows: &[&PredictedRow]) -> Html {
     let headings = [words::runs_on(l), words::outage(l), words::lost(l), words::person(l)];
     html! {
         table.stack {

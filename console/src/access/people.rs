@@ -6,7 +6,7 @@ mod record;
 pub(super) mod words;
 
 use axum::{extract::RawQuery, routing::get};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{
     accounts,
@@ -43,7 +43,7 @@ async fn saved(visit: &Visit) -> FormAnswer {
     FormAnswer::GoTo("/people?saved".to_owned())
 }
 
-async fn show(visit: Visit, RawQuery(query): RawQuery) -> Markup {
+async fn show(visit: Visit, RawQuery(query): RawQuery) -> Html {
     let l = visit.language;
     let record = record::card(&visit).await;
     let content = html! {
@@ -66,7 +66,7 @@ async fn show(visit: Visit, RawQuery(query): RawQuery) -> Markup {
 }
 
 /// Warns about the nodes that do not get changes at the moment.
-pub(super) fn unreached_nodes(visit: &Visit) -> Markup {
+pub(super) fn unreached_nodes(visit: &Visit) -> Html {
     let cluster_status = visit.console.cluster_status();
     html! {
         @for node in cluster_status.nodes.iter().filter(|node| node.silence.is_some()) {
@@ -75,7 +75,7 @@ pub(super) fn unreached_nodes(visit: &Visit) -> Markup {
     }
 }
 
-fn all_accounts(visit: &Visit) -> Markup {
+fn all_accounts(visit: &Visit) -> Html {
     let (l, shared) = (visit.language, &visit.console.shared);
     html! {
         (unreached_nodes(visit))
@@ -110,7 +110,7 @@ fn all_accounts(visit: &Visit) -> Markup {
     }
 }
 
-fn rights(l: Language, role: AccountRole) -> Markup {
+fn rights(l: Language, role: AccountRole) -> Html {
     let rights = match role {
         AccountRole::Monitor => words::monitor_may(l),
         AccountRole::Control => words::control_may(l),

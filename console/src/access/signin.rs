@@ -7,7 +7,7 @@ use axum::{
     response::{IntoResponse, Redirect},
     routing::{get, post},
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 
 use super::{
@@ -65,7 +65,7 @@ pub(super) fn redirect(to: &str) -> Redirect {
     Redirect::to(&format!("/signin?to={to}"))
 }
 
-async fn show(State(console): ConsoleState, l: Language, Query(asked): Query<SignIn>) -> Markup {
+async fn show(State(console): ConsoleState, l: Language, Query(asked): Query<SignIn>) -> Html {
     let title = words::sign_in_at(l, console.own_name());
     let content = html! {
         form.card.narrow method="post" action="/signin" {

@@ -17,7 +17,7 @@ use axum::{
     routing::post,
 };
 use havre_runtime::events::time::now_ms;
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 use tracing::warn;
@@ -144,7 +144,7 @@ async fn arrive(
 
 /// Renders a page that opens `to` automatically. An HTTP redirect would not work, because browsers
 /// withhold the session cookie after a cross-site redirect.
-pub(super) fn onward(language: Language, to: &str, draft: &str) -> Markup {
+pub(super) fn onward(language: Language, to: &str, draft: &str) -> Html {
     let (title, to) = (words::go_on(language), signin::own_path(to));
     let content = html! { h1 #carried data-to=(to) data-draft=(draft) { a href=(to) { (title) } } };
     page::bare(language, &title, content)

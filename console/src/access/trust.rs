@@ -14,7 +14,7 @@ use axum::{
     routing::get,
 };
 use havre_runtime::events::time::date_of;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{
     certificate::{self, authority::ConsoleCa},
@@ -36,7 +36,7 @@ pub(super) fn routes(table: &mut RouteTable) {
     table.open(FILE_PATH, get(file));
 }
 
-pub(super) fn link(language: Language) -> Markup {
+pub(super) fn link(language: Language) -> Html {
     html! { a href=(PATH) { (words::title(language)) } }
 }
 
@@ -49,7 +49,7 @@ async fn file(State(console): ConsoleState) -> Result<impl IntoResponse, StatusC
     Ok((headers, authority.ok_or(StatusCode::SERVICE_UNAVAILABLE)?.files.chain))
 }
 
-async fn show(State(console): ConsoleState, l: Language) -> Markup {
+async fn show(State(console): ConsoleState, l: Language) -> Html {
     let authority = ConsoleCa::in_force(&console.membership, &console.shared);
     let content = html! {
         section.card.narrow {
@@ -70,7 +70,7 @@ async fn show(State(console): ConsoleState, l: Language) -> Markup {
     page::bare(l, &words::title(l), content)
 }
 
-fn steps(console: &Console, l: Language, authority: &ConsoleCa) -> Markup {
+fn steps(console: &Console, l: Language, authority: &ConsoleCa) -> Html {
     let systems = [
         ("Windows (Edge, Chrome)", words::windows(l)),
         ("macOS (Safari, Chrome)", words::macos(l)),

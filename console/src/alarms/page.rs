@@ -5,7 +5,7 @@ use axum::{
     extract::Path,
     response::{IntoResponse, Response},
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{
     api,
@@ -29,7 +29,7 @@ use crate::{
 
 pub(super) const MIB_PATH: &str = "/alarms/HAVRE-MIB.txt";
 
-pub(super) async fn show(visit: Visit) -> Markup {
+pub(super) async fn show(visit: Visit) -> Html {
     let (l, console) = (visit.language, &visit.console);
     let AlarmsReply { cluster, receivers, deliveries } = api::overview(console, l).await;
     let is_silent = !channel::all(console).values().any(AlarmChannel::gets_alarms);
@@ -73,7 +73,7 @@ pub(super) async fn show(visit: Visit) -> Markup {
     page::whole(&visit, Screen::Alarms, &title, content)
 }
 
-fn cluster_name(visit: &Visit, cluster: &str) -> Markup {
+fn cluster_name(visit: &Visit, cluster: &str) -> Html {
     let (l, console) = (visit.language, &visit.console);
     html! {
         section #cluster-name .card {
@@ -114,7 +114,7 @@ pub(super) async fn edit(visit: Visit, Path(name): Path<String>) -> Response {
     page::whole(&visit, Screen::Alarms, &title, content).into_response()
 }
 
-fn card(visit: &Visit, receiver: &ShownReceiver) -> Markup {
+fn card(visit: &Visit, receiver: &ShownReceiver) -> Html {
     let ShownReceiver { name, language, target, engine_ids } = receiver;
     let (l, may_test) = (visit.language, visit.may(AccountRole::Control));
     html! {

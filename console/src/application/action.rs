@@ -9,7 +9,7 @@ use havre_core::{
     verdict::{DataChoice, Protection},
 };
 use havre_runtime::api::{client::escaped, command::word_of};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{refusal, words};
 use crate::{
@@ -285,7 +285,7 @@ impl<'a> ActionOffer<'a> {
         format!("/modules/{name}/actions/{word}?node={}", escaped(self.node))
     }
 
-    pub(super) fn button(&self) -> Markup {
+    pub(super) fn button(&self) -> Html {
         html! {
             @if self.refusal().is_some() {
                 button disabled { (self.label()) }
@@ -300,7 +300,7 @@ impl<'a> ActionOffer<'a> {
     }
 
     /// Renders the button. If the button is disabled, the reason appears beside it.
-    pub(crate) fn explained(&self) -> Markup {
+    pub(crate) fn explained(&self) -> Html {
         html! { (self.button()) @if let Some(why) = self.refusal() { span.help { (why) } } }
     }
 }

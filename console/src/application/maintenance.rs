@@ -9,7 +9,7 @@ use anyhow::Result;
 use axum::{Form, extract::Path};
 use havre_core::{checks_record::MaintenanceSwitch, status::ModuleStatus};
 use havre_runtime::events::time::now_ms;
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::{Deserialize, Serialize};
 use tracing::debug;
 
@@ -67,7 +67,7 @@ fn switched_off(status: &ModuleStatus) -> BTreeSet<MaintenanceSwitch> {
 }
 
 /// Renders a notice with the end time if the module is in maintenance.
-pub(crate) fn notice(visit: &Visit, module: &str) -> Markup {
+pub(crate) fn notice(visit: &Visit, module: &str) -> Html {
     let pauses = visit.console.shared.under::<Pause>(&key(module, ""));
     let last = pauses.values().map(|pause| pause.until_ms).max().filter(|ms| *ms > now_ms());
     let until = |ms| html! { (words::paused_until(visit.language, module)) " " (moment(ms)) };
@@ -78,7 +78,7 @@ pub(super) fn section(
     visit: &Visit,
     cluster_status: &ClusterStatus,
     module: &ModuleOverview,
-) -> Markup {
+) -> Html {
     let (l, name, may) = (visit.language, &module.name, visit.may(AccountRole::Control));
     let path = format!("/modules/{name}/maintenance");
     let is_paused = |node: &&String| {
@@ -135,7 +135,7 @@ pub(super) async fn begin(
         let paused = pause(&visit, node, status, &form).await;
         paused.map_err(|error| words::not_done(l, node, error))?;
     }
-    Ok(FormAnswer::Show(Markup::default()))
+    Ok(FormAnswer::Show(Html::default()))
 }
 
 async fn pause(
@@ -176,7 +176,7 @@ pub(super) async fn end(visit: Visit, Path(name): Path<String>) -> FormResult {
         let ended = pause.end(&visit.console, &visit.caller().0).await;
         ended.map_err(|error| words::not_done(l, node, error))?;
     }
-    Ok(FormAnswer::Show(Markup::default()))
+    Ok(FormAnswer::Show(Html::default()))
 }
 
 impl Pause {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use havre_core::resource::{ResourceName, ResourceState};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::words;
 use crate::{
@@ -31,11 +31,7 @@ fn label(l: Language, name: &ResourceName) -> Option<String> {
     })
 }
 
-pub(super) fn table(
-    l: Language,
-    cluster_status: &ClusterStatus,
-    module: &ModuleOverview,
-) -> Markup {
+pub(super) fn table(l: Language, cluster_status: &ClusterStatus, module: &ModuleOverview) -> Html {
     let statuses =
         module.members.iter().filter_map(|node| cluster_status.status(node, &module.name));
     let resources = statuses.flat_map(|status| &status.checks.resources);
@@ -80,7 +76,7 @@ fn finding(
     module: &ModuleOverview,
     node: &str,
     name: &ResourceName,
-) -> Option<Markup> {
+) -> Option<Html> {
     let resources = &cluster_status.status(node, &module.name)?.checks.resources;
     let found = resources.iter().find(|found| found.name == *name)?;
     let since = moment(cluster_status.node(node)?.current()?.wall_ms(found.since));

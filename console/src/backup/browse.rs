@@ -8,7 +8,7 @@ use axum::{
     response::{IntoResponse, Response},
     routing::{get, post},
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 
 use super::{
@@ -90,13 +90,13 @@ async fn show(
     page::whole(&visit, Screen::Backups, &title, content).into_response()
 }
 
-fn link(path: &std::path::Path, text: &str) -> Markup {
+fn link(path: &std::path::Path, text: &str) -> Html {
     let encoded =
         String::from_iter(form_urlencoded::byte_serialize(path.as_os_str().as_encoded_bytes()));
     html! { a href={ "?path=" (encoded) } { (text) } }
 }
 
-fn table(l: Language, entries: &[StoredEntry]) -> Markup {
+fn table(l: Language, entries: &[StoredEntry]) -> Html {
     html! {
         table.compact {
             @for StoredEntry { path, kind, size } in entries {
@@ -111,12 +111,7 @@ fn table(l: Language, entries: &[StoredEntry]) -> Markup {
     }
 }
 
-fn extract_form(
-    visit: &Visit,
-    action: &str,
-    path: &std::path::Path,
-    point: &RestorePoint,
-) -> Markup {
+fn extract_form(visit: &Visit, action: &str, path: &std::path::Path, point: &RestorePoint) -> Html {
     let l = visit.language;
     html! {
         form #extract .card.stacked method="post" action=(action) {
@@ -131,7 +126,7 @@ fn extract_form(
     }
 }
 
-fn restore_form(l: Language, action: &str, module: &str, point: &RestorePoint) -> Markup {
+fn restore_form(l: Language, action: &str, module: &str, point: &RestorePoint) -> Html {
     html! {
         form #restore .card.stacked method="post" action=(action) {
             h2 { (words::restore_all(l)) }

@@ -13,7 +13,7 @@ use axum::{
     routing::{get, post},
 };
 use havre_runtime::system::tasks;
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 
 use super::{
@@ -65,7 +65,7 @@ pub(super) fn refusal(error: anyhow::Error) -> FormRefusal {
 }
 
 /// Renders the link to this page, if the application replicates data.
-pub(crate) fn link(visit: &Visit, module: &ModuleOverview) -> Markup {
+pub(crate) fn link(visit: &Visit, module: &ModuleOverview) -> Html {
     let replicates = module.installed.as_ref().is_some_and(|it| it.config.rfs.is_some());
     html! {
         @if cfg!(target_os = "linux") && replicates && visit.may(AccountRole::Control) {
@@ -75,12 +75,12 @@ pub(crate) fn link(visit: &Visit, module: &ModuleOverview) -> Markup {
 }
 
 /// Renders the age of the newest point, if the application has points or a schedule.
-pub(crate) fn notice(visit: &Visit, module: &str) -> Markup {
+pub(crate) fn notice(visit: &Visit, module: &str) -> Html {
     let summary = plan::summary(&visit.console, module);
     html! { @if summary.is_worth_showing() { (age(visit.language, &summary)) } }
 }
 
-fn age(l: Language, summary: &BackupSummary) -> Markup {
+fn age(l: Language, summary: &BackupSummary) -> Html {
     let tone = match (&summary.plan, &summary.newest) {
         _ if summary.needs_attention() || summary.restore_failure.is_some() => Tone::Warn,
         (Some(_), Some(_)) => Tone::Ok,
@@ -148,12 +148,7 @@ async fn show(visit: Visit, Path(name): Path<String>) -> Response {
     page::whole(&visit, Screen::Backups, &title, content).into_response()
 }
 
-fn state(
-    visit: &Visit,
-    name: &str,
-    summary: &BackupSummary,
-    job: Option<BackupJobStatus>,
-) -> Markup {
+fn state(visit: &Visit, name: &str, summary: &BackupSummary, job: Option<BackupJobStatus>) -> Html {
     let (l, job) = (visit.language, job.unwrap_or_default());
     html! {
         section #state .card data-region data-refresh[job.running] {
@@ -180,7 +175,7 @@ fn state(
     }
 }
 
-fn timeline(l: Language, module: &str, points: &[RestorePoint]) -> Markup {
+fn timeline(l: Language, module: &str, points: &[RestorePoint]) -> Html {
     let table = |points: &[RestorePoint]| {
         html! {
             table.compact {
@@ -216,7 +211,7 @@ fn span_text(seconds: u64) -> String {
     format!("{}{unit}", seconds / size)
 }
 
-fn schedule_form(visit: &Visit, module: &ModuleOverview, plan: Option<BackupPlan>) -> Markup {
+fn schedule_form(visit: &Visit, module: &ModuleOverview, plan: Option<BackupPlan>) -> Html {
     let l = visit.language;
     let usual = BackupPlan { every_s: 3_600, keep_s: 30 * 86_400, ..BackupPlan::default() };
     let shown = plan.as_ref().unwrap_or(&usual);
@@ -251,7 +246,7 @@ fn schedule_form(visit: &Visit, module: &ModuleOverview, plan: Option<BackupPlan
     }
 }
 
-fn repositories(visit: &Visit) -> Markup {
+fn repositories(visit: &Visit) -> Html {
     let l = visit.language;
     html! {
         div #repositories .stacked data-region {
@@ -276,7 +271,7 @@ fn repositories(visit: &Visit) -> Markup {
     }
 }
 
-fn add_form(l: Language, module: &str) -> Markup {
+fn add_form(l: Language, module: &str) -> Html {
     html! {
         form #add .card.stacked method="post" action={ (path_of(module)) "/repositories" } {
             h2 { (words::add_repository(l)) }

@@ -8,7 +8,7 @@ use axum::{
 };
 use futures_util::future::join_all;
 use havre_core::{generation::CopyState, status::ModuleStatus, verdict::DataChoice};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{
     OpenChoice,
@@ -36,7 +36,7 @@ pub(super) async fn show(visit: Visit, Path(name): Path<String>, headers: Header
     // Do not count the files for an automatic refresh. A refresh replaces only the elements that
     // are marked `data-region`, and those do not show the counts.
     let form = match &open {
-        Some(_) if headers.contains_key("havre-refresh") => Markup::default(),
+        Some(_) if headers.contains_key("havre-refresh") => Html::default(),
         Some(open) => form(&visit, open, &cards(&visit, &cluster_status, open).await),
         None => html! { p #no-form { a.btn href="/" { (page::words::overview(l)) } } },
     };
@@ -49,7 +49,7 @@ pub(super) async fn show(visit: Visit, Path(name): Path<String>, headers: Header
     page::whole(&visit, Screen::Application, &title, content).into_response()
 }
 
-fn form(visit: &Visit, open: &OpenChoice<'_>, cards: &[Markup]) -> Markup {
+fn form(visit: &Visit, open: &OpenChoice<'_>, cards: &[Html]) -> Html {
     let (l, allowed) = (visit.language, visit.may(open.role()));
     let silent = open.copies.iter().find(|(_, status)| status.is_none()).map(|(node, _)| node);
     html! {
@@ -86,7 +86,7 @@ fn form(visit: &Visit, open: &OpenChoice<'_>, cards: &[Markup]) -> Markup {
     }
 }
 
-fn name_field(name: &str, label: &str) -> Markup {
+fn name_field(name: &str, label: &str) -> Html {
     html! {
         label {
             (label)
@@ -107,11 +107,7 @@ fn consequence(l: Language, kind: DataChoice) -> String {
     }
 }
 
-async fn cards(
-    visit: &Visit,
-    cluster_status: &ClusterStatus,
-    open: &OpenChoice<'_>,
-) -> Vec<Markup> {
+async fn cards(visit: &Visit, cluster_status: &ClusterStatus, open: &OpenChoice<'_>) -> Vec<Html> {
     join_all(open.copies.map(|(node, status)| async move {
         let l = visit.language;
         let offset = cluster_status.node(node).and_then(|node| node.current()?.clock_offset_ms);
@@ -143,7 +139,7 @@ struct CopyView {
 }
 
 impl CopyView {
-    fn render(&self, status: &ModuleStatus, facts: Option<CopyFacts>) -> Markup {
+    fn render(&self, status: &ModuleStatus, facts: Option<CopyFacts>) -> Html {
         let l = self.l;
         let history = facts.as_ref().map(|facts| facts.history).unwrap_or_default();
         let times = [
@@ -169,7 +165,7 @@ impl CopyView {
         }
     }
 
-    fn content(&self, content: &CopyContent) -> Markup {
+    fn content(&self, content: &CopyContent) -> Html {
         let l = self.l;
         html! {
             @if let Some(FileAmount { files, bytes }) = content.changed {
@@ -194,7 +190,7 @@ impl CopyView {
 
     /// Renders a time that comes from the clock of this copy's node. The time is converted to the
     /// local clock, so that the times of the two copies can be compared.
-    fn moment(&self, ms: u64) -> Markup {
+    fn moment(&self, ms: u64) -> Html {
         moment(ms.saturating_add_signed(self.clock_offset_ms.saturating_neg()).min(MOMENT_MS_MAX))
     }
 }

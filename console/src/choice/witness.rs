@@ -7,7 +7,7 @@ use axum::{
     routing::{get, post},
 };
 use havre_core::verdict::DataChoice;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{procedure::ChosenData, words};
 use crate::{
@@ -102,7 +102,7 @@ async fn show(visit: Visit, Path(name): Path<String>) -> Response {
     page::whole(&visit, Screen::Application, &title, content).into_response()
 }
 
-fn question(visit: &Visit, module: &ModuleOverview, steps: &ChosenData) -> Markup {
+fn question(visit: &Visit, module: &ModuleOverview, steps: &ChosenData) -> Html {
     let (l, allowed) = (visit.language, visit.may(AccountRole::Admin));
     html! {
         (fact(Tone::Warn, words::witness_restored(l, &steps.keep, &steps.other)))

@@ -10,7 +10,7 @@ use axum::{
     routing::{get, post},
 };
 use clap::ValueEnum as _;
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 
 use super::{DrillOptions, DrillSchedule, DrillStatus, DrillWeekday, job, report, schedule, words};
@@ -77,7 +77,7 @@ async fn show(visit: Visit, Path(name): Path<String>) -> Response {
     page::whole(&visit, Screen::Drill, &title, content).into_response()
 }
 
-fn option_fields(l: Language, options: DrillOptions) -> Markup {
+fn option_fields(l: Language, options: DrillOptions) -> Html {
     let fields = [
         ("verify", !options.no_verify, words::verify(l)),
         ("kill", options.kill, words::also_kill(l)),
@@ -90,7 +90,7 @@ fn option_fields(l: Language, options: DrillOptions) -> Markup {
     }
 }
 
-fn begin_form(l: Language, name: &str) -> Markup {
+fn begin_form(l: Language, name: &str) -> Html {
     html! {
         form #begin .card.stacked method="post" action=(path_of(name)) {
             h2 { (words::begin(l)) }
@@ -102,7 +102,7 @@ fn begin_form(l: Language, name: &str) -> Markup {
     }
 }
 
-fn schedule_form(l: Language, name: &str, schedule: Option<DrillSchedule>) -> Markup {
+fn schedule_form(l: Language, name: &str, schedule: Option<DrillSchedule>) -> Html {
     let (weekday, options) = (DrillWeekday::Sunday, DrillOptions::default());
     let shown = schedule.unwrap_or(DrillSchedule { weeks: 0, weekday, hour_utc: 2, options });
     html! {

@@ -3,7 +3,7 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use havre_runtime::events::time::{now_ms, stamp};
-use maud::{DOCTYPE, Markup, PreEscaped, html};
+use maud::{DOCTYPE, Html, html};
 
 use super::{
     job,
@@ -21,7 +21,7 @@ fn utc(ms: u64) -> String {
 }
 
 /// Renders the steps that were tried, or are still to come.
-pub(super) fn steps(l: Language, drill: &DrillRecord) -> Markup {
+pub(super) fn steps(l: Language, drill: &DrillRecord) -> Html {
     let tried = drill.steps.iter().filter(|it| !matches!(it.result, DrillStepResult::NotTried(_)));
     html! {
         table.stack {
@@ -85,7 +85,7 @@ pub(super) async fn standalone(console: &Console, l: Language, name: &str) -> Op
                 meta charset="utf-8";
                 meta name="viewport" content="width=device-width,initial-scale=1";
                 title { (title) }
-                style { (PreEscaped(STYLE)) }
+                style { (Html::from_already_escaped_const(STYLE)) }
             }
             body {
                 h1 { (title) }

@@ -9,7 +9,7 @@ use axum::{
     response::{IntoResponse, Response},
     routing::get,
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{
     archive::GraphPeriod,
@@ -84,7 +84,7 @@ async fn show(visit: Visit, Path(name): Path<String>, Query(query): Query<GraphQ
     page::whole(&visit, Screen::Graphs, &title, content).into_response()
 }
 
-fn graph(id: &str, title: String, summary: Markup) -> Markup {
+fn graph(id: &str, title: String, summary: Html) -> Html {
     html! {
         section.card {
             h2 { (title) }
@@ -128,12 +128,12 @@ pub(crate) fn availability_of_month(
     console: &crate::context::Console,
     l: Language,
     module: &str,
-) -> Markup {
+) -> Html {
     let all = PeriodSamples::of(console, module, GraphPeriod::Month);
     availability(l, &all, &sum(&all.samples))
 }
 
-fn availability(l: Language, all: &PeriodSamples, whole: &GraphSample) -> Markup {
+fn availability(l: Language, all: &PeriodSamples, whole: &GraphSample) -> Html {
     // Round down, so that a period with an outage never reads 100 %.
     let share = (whole.up_ms * 10_000).checked_div(whole.known_ms());
     let Some(share) = share else { return html! { (words::no_samples(l)) } };
@@ -148,7 +148,7 @@ fn availability(l: Language, all: &PeriodSamples, whole: &GraphSample) -> Markup
     }
 }
 
-fn throughput(l: Language, all: &PeriodSamples, whole: &GraphSample) -> Markup {
+fn throughput(l: Language, all: &PeriodSamples, whole: &GraphSample) -> Html {
     let peak = all.samples.iter().filter_map(GraphSample::bytes_per_second).max();
     html! {
         @match whole.bytes_per_second().zip(peak) {
@@ -160,7 +160,7 @@ fn throughput(l: Language, all: &PeriodSamples, whole: &GraphSample) -> Markup {
     }
 }
 
-fn latency(l: Language, all: &PeriodSamples, whole: &GraphSample) -> Markup {
+fn latency(l: Language, all: &PeriodSamples, whole: &GraphSample) -> Html {
     let peak = all.samples.iter().filter_map(GraphSample::added_latency_us).max();
     html! {
         @match whole.added_latency_us().zip(peak) {
@@ -170,7 +170,7 @@ fn latency(l: Language, all: &PeriodSamples, whole: &GraphSample) -> Markup {
     }
 }
 
-fn resync(l: Language, all: &PeriodSamples) -> Markup {
+fn resync(l: Language, all: &PeriodSamples) -> Html {
     html! {
         @match all.samples.iter().rfind(|sample| sample.resync_percent().is_some()) {
             Some(last) => { (words::last_resync(l)) " " (moment(last.start_ms)) }
@@ -179,7 +179,7 @@ fn resync(l: Language, all: &PeriodSamples) -> Markup {
     }
 }
 
-fn space(l: Language, all: &PeriodSamples, whole: &GraphSample, nodes: &[String]) -> Markup {
+fn space(l: Language, all: &PeriodSamples, whole: &GraphSample, nodes: &[String]) -> Html {
     let sentence = |node: &String| {
         let key = node_key(node);
         let values = || all.samples.iter().filter_map(|sample| sample.free_bytes(key));
@@ -192,7 +192,7 @@ fn space(l: Language, all: &PeriodSamples, whole: &GraphSample, nodes: &[String]
 }
 
 /// Renders the values as a table, newest first. `nodes` is empty if the module replicates nothing.
-fn table(l: Language, all: &PeriodSamples, nodes: &[String]) -> Markup {
+fn table(l: Language, all: &PeriodSamples, nodes: &[String]) -> Html {
     let mut titles = vec![words::down(l), words::unprotected(l), words::no_data(l)];
     if !nodes.is_empty() {
         titles.extend([words::throughput(l), words::latency(l), words::resync(l)]);

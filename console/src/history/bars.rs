@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeSet, ops::Range, time::Duration};
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{
     story::ModuleStory,
@@ -28,7 +28,7 @@ struct Stretch {
     since_ms: Option<u64>,
 }
 
-pub(super) fn of(l: Language, story: &ModuleStory, time: Range<u64>) -> Markup {
+pub(super) fn of(l: Language, story: &ModuleStory, time: Range<u64>) -> Html {
     let changes = story.marks.iter().filter_map(|mark| match mark.kind {
         TimelineMarkKind::Becomes(activity) => Some((mark.at_ms, mark.node, activity)),
         _ => None,
@@ -63,7 +63,7 @@ pub(super) fn of(l: Language, story: &ModuleStory, time: Range<u64>) -> Markup {
     }
 }
 
-fn drawn(l: Language, node: &str, bar: &[Stretch]) -> Markup {
+fn drawn(l: Language, node: &str, bar: &[Stretch]) -> Html {
     let label = |place: usize| {
         let name = shown(l, bar[place].activity).1;
         match bar[place].since_ms.zip(bar.get(place + 1).and_then(|next| next.since_ms)) {

@@ -17,7 +17,7 @@ use havre_runtime::{
     packages::check_name,
     terminal,
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 
 use super::{
@@ -167,7 +167,7 @@ fn older_path(query: &LogPageQuery, lines: &[StoryEntry]) -> String {
     LogPageQuery { before: Some(before), ..query.clone() }.url("/history/log")
 }
 
-fn form(l: Language, query: &LogPageQuery, module: &ModuleOverview) -> Markup {
+fn form(l: Language, query: &LogPageQuery, module: &ModuleOverview) -> Html {
     let limits =
         [("after", query.after, words::from(l)), ("before", query.before, words::until(l))];
     let levels = [words::all_levels, words::from_events, words::from_warnings, words::critical];

@@ -8,7 +8,7 @@ use axum::{
 };
 use havre_core::event::EventKind;
 use havre_runtime::{api::client::escaped, events::time::now_ms};
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 
 use super::{
@@ -105,7 +105,7 @@ pub(super) fn log_path(module: &str) -> String {
 pub(super) fn remarks<'a>(
     l: Language,
     logs: impl Iterator<Item = (&'a String, &'a LogCopy)>,
-) -> Markup {
+) -> Html {
     html! {
         @for (node, log) in logs {
             @let offset = log.offset_ms.unwrap_or(0);
@@ -122,7 +122,7 @@ pub(super) fn remarks<'a>(
     }
 }
 
-fn heading(l: Language, story: &ModuleStory, place: usize) -> Markup {
+fn heading(l: Language, story: &ModuleStory, place: usize) -> Html {
     let incident = &story.incidents[place];
     html! {
         div {
@@ -133,7 +133,7 @@ fn heading(l: Language, story: &ModuleStory, place: usize) -> Markup {
     }
 }
 
-fn steps(visit: &Visit, story: &ModuleStory, place: usize) -> Markup {
+fn steps(visit: &Visit, story: &ModuleStory, place: usize) -> Html {
     let (l, cluster_status, module) =
         (visit.language, visit.console.cluster_status(), &story.evidence.module);
     let Range { start, end } = telling::time_of(story, place);
@@ -176,7 +176,7 @@ fn steps(visit: &Visit, story: &ModuleStory, place: usize) -> Markup {
     }
 }
 
-fn list(l: Language, story: &ModuleStory, chosen: Option<usize>) -> Markup {
+fn list(l: Language, story: &ModuleStory, chosen: Option<usize>) -> Html {
     let module = &story.evidence.module;
     html! {
         section.card {

@@ -14,7 +14,7 @@ use havre_runtime::{
     events::{log::SettingsNote, time::stamp},
     terminal,
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{
     incident::{Incident, IncidentCause, IncidentLoss, WaitPrecision, cause},
@@ -55,7 +55,7 @@ pub(super) fn headline(l: Language, incident: &Incident) -> String {
 }
 
 /// Renders how long users waited and whether data was lost, with times in the reader's time zone.
-pub(super) fn consequences(l: Language, incident: &Incident) -> Markup {
+pub(super) fn consequences(l: Language, incident: &Incident) -> Html {
     html! {
         @if let Some(ms) = incident.away_since_ms { (words::down_since(l)) " " (moment(ms)) ". " }
         (effects(l, incident).join(" "))

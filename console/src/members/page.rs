@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use axum::{Form, routing::get};
 use havre_core::{config::layout::LayoutEdit, wire::reconfiguration::LayoutStage};
 use havre_runtime::system::host::either;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{ClusterMembers, ListedMember, MembersChange, change, members, words};
 use crate::{
@@ -28,7 +28,7 @@ pub(super) fn routes(table: &mut RouteTable) {
     table.page(AccountRole::Admin, PATH, get(show).post(submit));
 }
 
-async fn show(visit: Visit) -> Markup {
+async fn show(visit: Visit) -> Html {
     let (l, all) = (visit.language, members(&visit.console));
     let others = || all.nodes.iter().filter(|node| node.name != visit.console.own_name());
     let content = html! {
@@ -56,7 +56,7 @@ async fn show(visit: Visit) -> Markup {
     page::whole(&visit, Screen::Servers, &words::title(l), content)
 }
 
-fn list(visit: &Visit, all: &ClusterMembers) -> Markup {
+fn list(visit: &Visit, all: &ClusterMembers) -> Html {
     let (l, status) = (visit.language, visit.console.cluster_status());
     let heads = [words::addresses(l), words::applications(l), words::last_change(l)];
     let row = |name: &str, member: &ListedMember| {
@@ -103,7 +103,7 @@ fn list(visit: &Visit, all: &ClusterMembers) -> Markup {
 }
 
 /// Renders one collapsed form. `change` is the value of [`LayoutEdit`]'s tag.
-fn job(l: Language, title: &str, change: &str, line: &str, fields: Markup) -> Markup {
+fn job(l: Language, title: &str, change: &str, line: &str, fields: Html) -> Html {
     html! {
         details data-job=(change) {
             summary { (title) }
@@ -118,7 +118,7 @@ fn job(l: Language, title: &str, change: &str, line: &str, fields: Markup) -> Ma
     }
 }
 
-fn field(label: &str, name: &str, value: &str) -> Markup {
+fn field(label: &str, name: &str, value: &str) -> Html {
     html! {
         label { (label) input name=(name) value=(value) autocapitalize="none" autocomplete="off"; }
     }
@@ -129,7 +129,7 @@ fn choice<'a>(
     name: &str,
     options: impl Iterator<Item = &'a str>,
     chosen: &str,
-) -> Markup {
+) -> Html {
     html! {
         label { (label) select name=(name) {
             @for option in options { option value=(option) selected[option == chosen] { (option) } }
@@ -137,7 +137,7 @@ fn choice<'a>(
     }
 }
 
-fn code_field(l: Language) -> Markup {
+fn code_field(l: Language) -> Html {
     html! {
         p.help { (words::read_code(l)) " " code { (either("sudo havre setup", "havre setup")) } }
         label {
@@ -148,7 +148,7 @@ fn code_field(l: Language) -> Markup {
     }
 }
 
-fn add_node(l: Language, all: &ClusterMembers) -> Markup {
+fn add_node(l: Language, all: &ClusterMembers) -> Html {
     let fields = html! {
         p { (words::about_adding(l)) }
         (field(&words::node_name(l), "node", ""))
@@ -161,13 +161,13 @@ fn add_node(l: Language, all: &ClusterMembers) -> Markup {
 }
 
 /// Offers to remove the nodes, apart from `subject`, that run no module and do not respond.
-fn dead_spares(visit: &Visit, all: &ClusterMembers, subject: &str) -> Markup {
+fn dead_spares(visit: &Visit, all: &ClusterMembers, subject: &str) -> Html {
     let status = visit.console.cluster_status();
     let is_spare = |name: &String| status.modules.iter().all(|it| !it.members.contains(name));
     dead_nodes(visit, all, |name| name != subject && is_spare(name))
 }
 
-fn dead_nodes(visit: &Visit, all: &ClusterMembers, is_offered: impl Fn(&String) -> bool) -> Markup {
+fn dead_nodes(visit: &Visit, all: &ClusterMembers, is_offered: impl Fn(&String) -> bool) -> Html {
     let status = visit.console.cluster_status();
     let is_dead = |name: &&String| status.node(name).is_none_or(|node| node.current().is_none());
     let names = all.nodes.iter().map(|node| &node.name).filter(|name| is_offered(name));
@@ -181,7 +181,7 @@ fn dead_nodes(visit: &Visit, all: &ClusterMembers, is_offered: impl Fn(&String) 
     }
 }
 
-fn replace_node(l: Language, node: &ListedMember, spares: Markup) -> Markup {
+fn replace_node(l: Language, node: &ListedMember, spares: Html) -> Html {
     let fields = html! {
         input type="hidden" name="node" value=(node.name);
         p { (words::about_replacing(l, &node.name)) }
@@ -195,7 +195,7 @@ fn replace_node(l: Language, node: &ListedMember, spares: Markup) -> Markup {
     job(l, &words::replace_node(l, &node.name), "replace_node", &line, fields)
 }
 
-fn remove_node(l: Language, node: &str, spares: Markup) -> Markup {
+fn remove_node(l: Language, node: &str, spares: Html) -> Html {
     let fields = html! {
         input type="hidden" name="node" value=(node);
         p { (words::about_removing(l, node)) }
@@ -204,7 +204,7 @@ fn remove_node(l: Language, node: &str, spares: Markup) -> Markup {
     job(l, &words::remove_node(l, node), "remove_node", &format!("remove-node {node}"), fields)
 }
 
-fn place(visit: &Visit, all: &ClusterMembers) -> Markup {
+fn place(visit: &Visit, all: &ClusterMembers) -> Html {
     let (l, status) = (visit.language, visit.console.cluster_status());
     html! {
         h2 { (words::applications(l)) }
@@ -229,7 +229,7 @@ fn place(visit: &Visit, all: &ClusterMembers) -> Markup {
     }
 }
 
-fn witness(l: Language, all: &ClusterMembers, spares: Markup) -> Markup {
+fn witness(l: Language, all: &ClusterMembers, spares: Html) -> Html {
     let address = all.witness.as_ref().and_then(|it| it.addresses.values().next());
     let address_field =
         field(&joining::its_address(l), "address", address.map_or("", String::as_str));
@@ -247,7 +247,7 @@ fn witness(l: Language, all: &ClusterMembers, spares: Markup) -> Markup {
     }
 }
 
-fn set_address(l: Language, all: &ClusterMembers) -> Markup {
+fn set_address(l: Language, all: &ClusterMembers) -> Html {
     let fields = html! {
         p { (words::about_address(l)) }
         (choice(&words::server(l), "node", all.nodes.iter().map(|node| node.name.as_str()), ""))
@@ -257,7 +257,7 @@ fn set_address(l: Language, all: &ClusterMembers) -> Markup {
     job(l, &words::set_address(l), "set_address", "set-address NODE ADDRESS", fields)
 }
 
-fn add_network(l: Language, all: &ClusterMembers) -> Markup {
+fn add_network(l: Language, all: &ClusterMembers) -> Html {
     let fields = html! {
         p { (words::about_network(l)) }
         (field(&words::network_name(l), "network", ""))

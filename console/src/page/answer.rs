@@ -10,7 +10,7 @@ use axum::{
     },
     response::{IntoResponse, Response},
 };
-use maud::{Markup, Render, html};
+use maud::{Html, ToHtml, html};
 
 use super::{
     Screen,
@@ -25,17 +25,17 @@ pub(crate) enum FormAnswer {
     /// Success: the browser opens this path. Values in the path must be percent-encoded.
     GoTo(String),
     /// A confirmation or a result, which is shown in the form.
-    Show(Markup),
+    Show(Html),
 }
 
 /// The reason why a form was refused. `?` converts a `String` into this type.
 #[derive(Debug)]
-pub(crate) struct FormRefusal(pub(crate) StatusCode, pub(crate) Markup);
+pub(crate) struct FormRefusal(pub(crate) StatusCode, pub(crate) Html);
 
 pub(crate) type FormResult = Result<FormAnswer, FormRefusal>;
 
 impl FormRefusal {
-    pub(crate) fn new(status: StatusCode, sentence: impl Render) -> Self {
+    pub(crate) fn new(status: StatusCode, sentence: impl ToHtml) -> Self {
         Self(status, note(Tone::Bad, sentence))
     }
 }

@@ -7,7 +7,7 @@ use axum::{
     http::header::{CACHE_CONTROL, CONTENT_TYPE},
     routing::{MethodRouter, get},
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::routes::RouteTable;
 
@@ -39,7 +39,7 @@ pub(crate) fn version(assets: &[&str]) -> String {
     blake3::hash(assets.concat().as_bytes()).to_hex()[..8].to_owned()
 }
 
-pub(super) fn links() -> Markup {
+pub(super) fn links() -> Html {
     html! {
         link rel="stylesheet" href={ "/console.css?" (*VERSION) };
         link rel="icon" href={ "/icon.svg?" (*VERSION) };

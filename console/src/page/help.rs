@@ -8,7 +8,7 @@ use axum::{
     http::StatusCode,
     response::{IntoResponse, Response},
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{bare, words};
 use crate::words::Language;
@@ -32,7 +32,7 @@ const PAGES: &[(&str, &str)] = &manual! {
 
 /// Renders the link to a page of the manual, such as `logs#history`. It opens a new tab, so that
 /// the user's input is kept.
-pub(super) fn link(l: Language, topic: &str) -> Markup {
+pub(super) fn link(l: Language, topic: &str) -> Html {
     html! { a #help href={ "/help/" (topic) } target="_blank" { (words::help(l)) } }
 }
 

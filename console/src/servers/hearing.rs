@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::SystemTime};
 
 use havre_core::{status::ResyncProgress, verdict::VerdictCause};
 use havre_runtime::events::time::unix_ms;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::words;
 use crate::{
@@ -28,7 +28,7 @@ pub(super) fn heard_by(node: &NodeOverview) -> HeardPeers<'_> {
     heard
 }
 
-pub(super) fn render(l: Language, cluster_status: &ClusterStatus) -> Markup {
+pub(super) fn render(l: Language, cluster_status: &ClusterStatus) -> Html {
     html! {
         section.card {
             h2 { (words::connections(l)) }
@@ -39,7 +39,7 @@ pub(super) fn render(l: Language, cluster_status: &ClusterStatus) -> Markup {
     }
 }
 
-fn statement(l: Language, cluster_status: &ClusterStatus, node: &NodeOverview) -> Markup {
+fn statement(l: Language, cluster_status: &ClusterStatus, node: &NodeOverview) -> Html {
     let heard = heard_by(node);
     html! {
         div.srv data-node=(node.name) {
@@ -85,7 +85,7 @@ fn statement(l: Language, cluster_status: &ClusterStatus, node: &NodeOverview) -
     }
 }
 
-fn copying(l: Language, module: &str, progress: ResyncProgress) -> Markup {
+fn copying(l: Language, module: &str, progress: ResyncProgress) -> Html {
     let ResyncProgress { bytes_copied, elapsed, .. } = progress;
     let speed = l.bytes(bytes_copied / elapsed.as_secs().max(1));
     fact(Tone::Warn, words::copying(l, module, l.bytes(bytes_copied), speed))

@@ -6,7 +6,7 @@ use havre_runtime::{
     api::client::escaped,
     events::time::{date_of, now_ms},
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{
     facts::{DiskRoom, KnownFacts, MachineFacts},
@@ -31,7 +31,7 @@ pub(super) fn render(
     own: &str,
     cluster_status: &ClusterStatus,
     known: &BTreeMap<String, KnownFacts>,
-) -> Markup {
+) -> Html {
     let heads = [words::version(l), words::clock(l), words::room(l), words::certificate(l)];
     html! {
         table.stack {
@@ -69,7 +69,7 @@ pub(super) fn render(
     }
 }
 
-fn version(l: Language, own: &str, answer: &NodeAnswer) -> Markup {
+fn version(l: Language, own: &str, answer: &NodeAnswer) -> Html {
     html! {
         (answer.about.version)
         @if answer.about.version != env!("CARGO_PKG_VERSION") {
@@ -79,7 +79,7 @@ fn version(l: Language, own: &str, answer: &NodeAnswer) -> Markup {
     }
 }
 
-fn clock(l: Language, own: &str, ahead_ms: i64) -> Markup {
+fn clock(l: Language, own: &str, ahead_ms: i64) -> Html {
     match Duration::from_millis(ahead_ms.unsigned_abs()) {
         apart if apart < CLOCK_TOLERANCE => html! { (words::same_time(l, own)) },
         apart if ahead_ms > 0 => fact(Tone::Warn, words::ahead(l, l.span(apart), own)),
@@ -87,7 +87,7 @@ fn clock(l: Language, own: &str, ahead_ms: i64) -> Markup {
     }
 }
 
-fn free_space(l: Language, facts: &MachineFacts) -> Option<Markup> {
+fn free_space(l: Language, facts: &MachineFacts) -> Option<Html> {
     let line = |what: String, room: DiskRoom| {
         html! {
             div { (what) ": " (l.bytes(room.free_bytes)) }
@@ -103,7 +103,7 @@ fn free_space(l: Language, facts: &MachineFacts) -> Option<Markup> {
     })
 }
 
-fn certificate(l: Language, end_s: u64) -> Markup {
+fn certificate(l: Language, end_s: u64) -> Html {
     html! {
         (words::until(l, date_of(end_s)))
         @if end_s < now_ms() / 1_000 + CERTIFICATE_WARNING_S {

@@ -7,7 +7,7 @@ use havre_runtime::{
     api::remote::ADMIN_PORT_DEFAULT,
     system::host::{SHOW_TRACE, START_DAEMON},
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{finding::ServerFinding, words::steps as words};
 use crate::{context::Console, words::Language};
@@ -15,7 +15,7 @@ use crate::{context::Console, words::Language};
 const WITNESS_UNIT: &str = "havre-witness";
 
 /// Renders one step: a sentence, and the commands to run on the machine `on`.
-fn step<T: AsRef<str>>(sentence: String, on: &str, lines: impl IntoIterator<Item = T>) -> Markup {
+fn step<T: AsRef<str>>(sentence: String, on: &str, lines: impl IntoIterator<Item = T>) -> Html {
     html! {
         li { (sentence) @for line in lines { div { code data-on=(on) { (line.as_ref()) } } } }
     }
@@ -28,7 +28,7 @@ fn addresses(console: &Console, node: &str) -> String {
     own.map(|place| place.addr.as_str()).collect::<Vec<_>>().join(", ")
 }
 
-pub(super) fn back(l: Language, console: &Console, found: &BTreeSet<ServerFinding<'_>>) -> Markup {
+pub(super) fn back(l: Language, console: &Console, found: &BTreeSet<ServerFinding<'_>>) -> Html {
     let cluster = console.membership.config();
     let admin_port = console.ports.admin.unwrap_or(ADMIN_PORT_DEFAULT);
     let service = |on: &str, unit: &str| {
@@ -50,7 +50,7 @@ pub(super) fn back(l: Language, console: &Console, found: &BTreeSet<ServerFindin
         }
         step(words::start_service(l), on, lines)
     };
-    let guide = |finding, title: String, steps: Markup| {
+    let guide = |finding, title: String, steps: Html| {
         if found.contains(&finding) {
             html! { div { h3 { (title) } ol.todo { (steps) } } }
         } else {

@@ -13,7 +13,7 @@ use havre_runtime::{
     events::time::ms_of_stamp,
     packages::{KEPT, archive::CONFIGURATION},
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 
 use super::{
@@ -55,7 +55,7 @@ pub(super) struct EditorQuery {
 }
 
 /// Stands in for settings while the session is locked. The page reloads when it is unlocked.
-pub(crate) fn withheld(l: Language) -> Markup {
+pub(crate) fn withheld(l: Language) -> Html {
     html! { div #withheld { (note(Tone::Off, words::unlock_first(l))) } }
 }
 
@@ -99,7 +99,7 @@ pub(super) async fn show(
     page::whole(&visit, Screen::Settings, &title, content).into_response()
 }
 
-pub(super) fn last_change(visit: &Visit, module: &str) -> Markup {
+pub(super) fn last_change(visit: &Visit, module: &str) -> Html {
     html! {
         @let last = visit.console.shared.get(&LastChange::key(module));
         @if let Some(LastChange { by, at_ms }) = last {
@@ -109,7 +109,7 @@ pub(super) fn last_change(visit: &Visit, module: &str) -> Markup {
 }
 
 /// Renders a notice if the state of the module affects changes.
-fn standing(l: Language, cluster_status: &ClusterStatus, module: &ModuleOverview) -> Markup {
+fn standing(l: Language, cluster_status: &ClusterStatus, module: &ModuleOverview) -> Html {
     html! {
         (crate::card::witness::notice(l, module))
         @if plan::is_split(cluster_status, &module.name) {
@@ -124,7 +124,7 @@ fn standing(l: Language, cluster_status: &ClusterStatus, module: &ModuleOverview
     }
 }
 
-fn elsewhere(visit: &Visit, module: &ModuleOverview) -> Markup {
+fn elsewhere(visit: &Visit, module: &ModuleOverview) -> Html {
     let (l, console) = (visit.language, &visit.console);
     html! {
         p { (words::not_here(l, console.own_name())) }
@@ -138,7 +138,7 @@ fn elsewhere(visit: &Visit, module: &ModuleOverview) -> Markup {
     }
 }
 
-fn editor(l: Language, module: &str, stored: &StoredSettings, query: &EditorQuery) -> Markup {
+fn editor(l: Language, module: &str, stored: &StoredSettings, query: &EditorQuery) -> Html {
     let names = stored.package.files.keys().filter_map(|path| path.strip_prefix(SCRIPTS));
     let names: Vec<&str> = names.collect();
     let script = query.script.as_deref().or(names.first().copied());
@@ -186,7 +186,7 @@ fn editor(l: Language, module: &str, stored: &StoredSettings, query: &EditorQuer
     }
 }
 
-fn file(l: Language, stored: &StoredSettings, path: String) -> (String, Markup) {
+fn file(l: Language, stored: &StoredSettings, path: String) -> (String, Html) {
     let markup = match editable(&stored.package, &path) {
         Ok(text) => html! {
             input type="hidden" name="path" value=(path);
@@ -204,7 +204,7 @@ fn file(l: Language, stored: &StoredSettings, path: String) -> (String, Markup) 
     (path, markup)
 }
 
-fn scripts(l: Language, names: &[&str], open: Option<&str>) -> Markup {
+fn scripts(l: Language, names: &[&str], open: Option<&str>) -> Html {
     html! {
         section.card {
             p { (words::about_scripts(l)) }
@@ -226,7 +226,7 @@ fn scripts(l: Language, names: &[&str], open: Option<&str>) -> Markup {
     }
 }
 
-fn versions(l: Language, labels: &[String]) -> Markup {
+fn versions(l: Language, labels: &[String]) -> Html {
     let replaced_ms = |label: &str| {
         let (date, time) = label.split_once('_')?;
         ms_of_stamp(&format!("{date} {}.000", time.replace('-', ":")))

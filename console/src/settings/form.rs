@@ -13,7 +13,7 @@ use havre_core::config::{
     time::DurationText,
 };
 use havre_runtime::packages::archive::CONFIGURATION;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{
     items::{self, ItemChanges},
@@ -149,7 +149,7 @@ pub(super) fn written(
     item_changes.written(text).ok_or_else(|| SettingsRefusal::NotEditable(CONFIGURATION.to_owned()))
 }
 
-pub(super) fn render(l: Language, text: &str) -> Markup {
+pub(super) fn render(l: Language, text: &str) -> Html {
     html! {
         @for group in fields(text).chunk_by(|one, next| one.group == next.group) {
             section.card {
@@ -167,7 +167,7 @@ impl FormField {
         parts.collect::<Vec<_>>().join(": ")
     }
 
-    fn render(&self, l: Language) -> Markup {
+    fn render(&self, l: Language) -> Html {
         let default = match self.spec.presence {
             AttributePresence::Default(value) => value,
             _ => "",

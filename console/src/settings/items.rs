@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use havre_core::config::edit::{self, WrittenElement};
 use havre_runtime::packages::fill::escaped;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::words::labels;
 use crate::words::Language;
@@ -225,7 +225,7 @@ fn unused_ident(all: &[WrittenElement], element: &str, target: &str) -> String {
 }
 
 /// Renders the items of `text`. `macros` holds the values of its macros.
-pub(super) fn render(l: Language, text: &str, macros: &BTreeMap<String, String>) -> Markup {
+pub(super) fn render(l: Language, text: &str, macros: &BTreeMap<String, String>) -> Html {
     let all = edit::elements(text).unwrap_or_default();
     let applies = |kind: &&ItemKind| match kind.scope {
         ItemScope::Mirror => has(&all, "heart"),
@@ -257,7 +257,7 @@ pub(super) fn render(l: Language, text: &str, macros: &BTreeMap<String, String>)
 }
 
 impl ItemKind {
-    fn render(&self, l: Language) -> Markup {
+    fn render(&self, l: Language) -> Html {
         html! {
             details id={ "add-" (self.element) } {
                 summary { (labels::add(l, (self.title)(l))) }

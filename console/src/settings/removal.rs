@@ -20,7 +20,7 @@ use havre_runtime::{
     },
     system::tasks,
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tracing::warn;
@@ -101,12 +101,12 @@ pub(super) fn routes(table: &mut RouteTable) {
     table.api(operation.answers::<RemovedApplication>().open_to(AccountRole::Admin), post(by_api));
 }
 
-pub(super) fn link(l: Language, module: &str) -> Markup {
+pub(super) fn link(l: Language, module: &str) -> Html {
     html! { a href={ "/modules/" (module) "/remove" } { (words::link(l)) } }
 }
 
 impl RemovalNotice {
-    pub(super) fn render(&self, l: Language, cluster_status: &ClusterStatus) -> Markup {
+    pub(super) fn render(&self, l: Language, cluster_status: &ClusterStatus) -> Html {
         let is_gone = |name: &&String| {
             havre_runtime::packages::check_name(name).is_ok()
                 && cluster_status.module(name).is_none()

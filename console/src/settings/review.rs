@@ -14,7 +14,7 @@ use havre_core::config::{
     error::{Severity, TextPosition},
 };
 use havre_runtime::packages::archive::CONFIGURATION;
-use maud::{Markup, html};
+use maud::{Html, html};
 use tokio::time::timeout;
 
 use super::{
@@ -46,7 +46,7 @@ pub(super) async fn show(
     visit: Visit,
     Path(module): Path<String>,
     Form(posted): Form<BTreeMap<String, String>>,
-) -> Markup {
+) -> Html {
     let (l, draft) = (visit.language, SettingsDraft::posted(posted));
     let discard = html! { button type="button" data-discard { (words::discard(l)) } };
     let plan = match ChangePlan::of(&visit.console, &module, draft.clone()).await {
@@ -114,7 +114,7 @@ async fn differing(console: &Console, plan: &ChangePlan) -> Vec<String> {
     join_all(asked).await.into_iter().flatten().collect()
 }
 
-fn findings(l: Language, plan: &ChangePlan, edit: &DraftEdit) -> Markup {
+fn findings(l: Language, plan: &ChangePlan, edit: &DraftEdit) -> Html {
     let text = as_typed(text_of(&plan.package, CONFIGURATION).unwrap_or_default());
     let in_file = matches!(edit, DraftEdit::Files(texts) if texts.contains_key(CONFIGURATION));
     let fields =
@@ -150,7 +150,7 @@ fn findings(l: Language, plan: &ChangePlan, edit: &DraftEdit) -> Markup {
     }
 }
 
-fn changes(l: Language, plan: &ChangePlan) -> Markup {
+fn changes(l: Language, plan: &ChangePlan) -> Html {
     let heads = [words::setting(l), words::now(l), words::new(l), words::stop_needed(l)];
     html! {
         table #changes .stack {
@@ -194,7 +194,7 @@ fn described(l: Language, change: &ConfigurationChange) -> [String; 3] {
     [label.or_else(item).unwrap_or_else(|| place.to_owned()), from, to]
 }
 
-fn changed_lines(l: Language, plan: &ChangePlan) -> Markup {
+fn changed_lines(l: Language, plan: &ChangePlan) -> Html {
     let (old, new) = (&plan.stored.package, &plan.package);
     html! {
         @for path in new.files.keys().filter(|path| old.files.get(*path) != new.files.get(*path)) {
@@ -219,9 +219,9 @@ fn changed_lines(l: Language, plan: &ChangePlan) -> Markup {
 
 /// Renders the apply buttons. Each button grants exactly the permissions that the text above it
 /// describes.
-fn decision(visit: &Visit, plan: &ChangePlan, differing: &[String], discard: Markup) -> Markup {
+fn decision(visit: &Visit, plan: &ChangePlan, differing: &[String], discard: Html) -> Html {
     let (l, console, module) = (visit.language, &*visit.console, &plan.module);
-    let offer = |id: &str, local: bool, beside: Markup| {
+    let offer = |id: &str, local: bool, beside: Html| {
         let overwrite = !differing.is_empty();
         let consent = ChangeConsent { stop: true, local, overwrite };
         let stopped = plan.to_stop(console, consent).join(", ");

@@ -9,7 +9,7 @@ use axum::{
     extract::{Path, Query},
 };
 use havre_runtime::{api::client::escaped, system::tasks};
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 use serde_json::json;
 
@@ -87,7 +87,7 @@ pub(super) async fn show(
     Path(module): Path<String>,
     Query(query): Query<TrialQuery>,
     Form(posted): Form<BTreeMap<String, String>>,
-) -> Result<Markup, FormRefusal> {
+) -> Result<Html, FormRefusal> {
     let (l, draft) = (visit.language, SettingsDraft::posted(posted));
     let open = match &draft.edit {
         DraftEdit::Files(texts) => texts.keys().next().cloned().unwrap_or_default(),
@@ -113,7 +113,7 @@ pub(super) async fn show(
 }
 
 /// Renders a finding. `open` is the path of the file in the editor.
-fn finding(l: Language, module: &str, finding: &PreflightFinding, open: &str) -> Markup {
+fn finding(l: Language, module: &str, finding: &PreflightFinding, open: &str) -> Html {
     let content = html! {
         (finding.sentence()) " "
         @match &finding.subject {
@@ -150,5 +150,5 @@ pub(super) async fn make_folder(
         let made = client.post::<()>(REPAIR, &json!({ "make_folder": folder })).await;
         made.map_err(|error| words::folder_not_made(l, &folder, node, error))?;
     }
-    Ok(FormAnswer::Show(Markup::default()))
+    Ok(FormAnswer::Show(Html::default()))
 }

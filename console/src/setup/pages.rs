@@ -13,7 +13,7 @@ use axum::{
     response::{IntoResponse, Redirect, Response},
     routing::{get, post},
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 
 use super::{
@@ -76,7 +76,7 @@ async fn frame_only(visit: Visit, request: Request, next: Next) -> Response {
 }
 
 impl SetupStep {
-    pub(super) fn among_all(self, l: Language) -> Markup {
+    pub(super) fn among_all(self, l: Language) -> Html {
         let names = [
             page::words::servers(l),
             words::step_application(l),
@@ -97,7 +97,7 @@ impl SetupStep {
         }
     }
 
-    fn page(self, visit: &Visit, content: SetupResult<Markup>) -> Markup {
+    fn page(self, visit: &Visit, content: SetupResult<Html>) -> Html {
         let l = visit.language;
         let content = content.unwrap_or_else(|refusal| {
             html! {

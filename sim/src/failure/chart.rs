@@ -6,7 +6,7 @@
 
 use std::{cmp::Reverse, collections::BTreeMap, ops::Range};
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{
     acts,
@@ -38,7 +38,7 @@ pub(super) struct Chart<'a> {
 }
 
 impl Chart<'_> {
-    pub(super) fn render(&self, title: &str) -> Markup {
+    pub(super) fn render(&self, title: &str) -> Html {
         let limit = BARS_MAX / self.lanes.values().map(BTreeMap::len).sum::<usize>().max(1);
         let mut all = self.lanes.values().flat_map(BTreeMap::values);
         let crowded = all.any(|stretches| self.within(stretches).len() > limit);
@@ -75,7 +75,7 @@ impl Chart<'_> {
         stretches.iter().filter(|stretch| stretch.until > start && stretch.from < end).collect()
     }
 
-    fn lane(&self, lane: Lane, stretches: &[Stretch], limit: usize) -> Markup {
+    fn lane(&self, lane: Lane, stretches: &[Stretch], limit: usize) -> Html {
         let mut shown = self.within(stretches);
         // Always keep the bar that covers the time of the violation.
         let at = self.violated.unwrap_or(self.end);
@@ -93,7 +93,7 @@ impl Chart<'_> {
         html! { .lane { span { (name) } div { @for stretch in shown { (self.bar(stretch)) } } } }
     }
 
-    fn bar(&self, stretch: &Stretch) -> Markup {
+    fn bar(&self, stretch: &Stretch) -> Html {
         let Stretch { from, until, tone, label } = stretch;
         let width = self.place(self.end.min(*until)) - self.place(*from);
         let style = format!("{};width:{width:.2}%", self.left(*from));
@@ -113,14 +113,14 @@ impl Chart<'_> {
 
     /// Returns rows of step markers with their positions. Each marker links to the table of steps.
     /// If the markers do not all fit, later steps take priority.
-    fn marks(&self) -> Vec<Vec<(f64, Markup)>> {
-        let mut rows: Vec<Vec<(f64, Markup)>> = vec![Vec::new(); MARKER_ROWS];
+    fn marks(&self) -> Vec<Vec<(f64, Html)>> {
+        let mut rows: Vec<Vec<(f64, Html)>> = vec![Vec::new(); MARKER_ROWS];
         for (number, at, step) in self.steps.iter().copied().rev() {
             if !acts(step) || !self.window.contains(&at) {
                 continue;
             }
             let place = self.place(at);
-            let is_free = |row: &&mut Vec<(f64, Markup)>| {
+            let is_free = |row: &&mut Vec<(f64, Html)>| {
                 row.last().is_none_or(|(next, _)| next - place >= MARKER_WIDTH)
             };
             let Some(row) = rows.iter_mut().find(is_free) else { continue };
@@ -136,7 +136,7 @@ impl Chart<'_> {
     }
 
     /// Renders the labels of the time axis. Their spacing is 1, 2 or 5 times a power of ten.
-    fn ticks(&self) -> Markup {
+    fn ticks(&self) -> Html {
         let (start, end) = (self.window.start.as_micros(), self.window.end.as_micros());
         let mut spans = (3..18).flat_map(|power| [1, 2, 5].map(|digit| digit * 10_u64.pow(power)));
         let span = spans.find(|span| (end - start) / span < TICKS_MAX).unwrap_or(u64::MAX);

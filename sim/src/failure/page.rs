@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use maud::{DOCTYPE, Markup, PreEscaped, html};
+use maud::{DOCTYPE, Html, html};
 
 use super::{FailedRun, acts, chart::Chart, lanes, seconds, story};
 use crate::{
@@ -26,7 +26,7 @@ const DETAILS_MAX: usize = 400;
 /// characters.
 const PARAGRAPH_MAX: usize = 4_000;
 
-pub(super) fn render(run: &FailedRun<'_>, file: Option<&str>) -> Markup {
+pub(super) fn render(run: &FailedRun<'_>, file: Option<&str>) -> Html {
     let name = story::shortened(&run.scenario.plan.name, PARAGRAPH_MAX);
     let content = html! {
         h1 { "Failed: " (name) }
@@ -41,7 +41,7 @@ pub(super) fn render(run: &FailedRun<'_>, file: Option<&str>) -> Markup {
 }
 
 /// Puts the content of a report on a page that needs no other file.
-pub fn standalone(title: &str, content: &Markup) -> Markup {
+pub fn standalone(title: &str, content: &Html) -> Html {
     html! {
         (DOCTYPE)
         html lang="en" {
@@ -49,14 +49,14 @@ pub fn standalone(title: &str, content: &Markup) -> Markup {
                 meta charset="utf-8";
                 meta name="viewport" content="width=device-width, initial-scale=1";
                 title { (title) }
-                style { (PreEscaped(STYLE)) }
+                style { (Html::from_already_escaped_const(STYLE)) }
             }
             body { main { (content) } }
         }
     }
 }
 
-fn summary(run: &FailedRun<'_>, file: Option<&str>) -> Markup {
+fn summary(run: &FailedRun<'_>, file: Option<&str>) -> Html {
     let (violation, about) = (run.violation, &run.scenario.about);
     html! {
         @if !about.is_empty() { p { (story::shortened(about, PARAGRAPH_MAX)) } }
@@ -80,7 +80,7 @@ fn summary(run: &FailedRun<'_>, file: Option<&str>) -> Markup {
     }
 }
 
-fn charts(run: &FailedRun<'_>) -> Markup {
+fn charts(run: &FailedRun<'_>) -> Html {
     let (at, steps) = (run.violation.at, story::last_steps(run));
     let end = run.timeline.last().map_or(at, |(last, _)| at.max(*last));
     let (lanes, machine) =
@@ -109,7 +109,7 @@ fn charts(run: &FailedRun<'_>) -> Markup {
     }
 }
 
-fn steps(run: &FailedRun<'_>) -> Markup {
+fn steps(run: &FailedRun<'_>) -> Html {
     let steps = story::last_steps(run);
     let earlier = run.steps().count() - steps.len();
     let has_lines = steps.iter().any(|(.., step)| step.line.is_some());
@@ -133,7 +133,7 @@ fn steps(run: &FailedRun<'_>) -> Markup {
     }
 }
 
-fn messages(run: &FailedRun<'_>) -> Markup {
+fn messages(run: &FailedRun<'_>) -> Html {
     let before = story::before(run);
     let after = run.around()[1].iter().filter(|(_, fact)| story::matters(fact));
     let after: Vec<_> = after.take(AFTER_MAX).collect();
@@ -171,7 +171,7 @@ fn messages(run: &FailedRun<'_>) -> Markup {
     }
 }
 
-fn message(run: &FailedRun<'_>, (at, fact): &(SimTime, Fact), columns: &[HostId]) -> Markup {
+fn message(run: &FailedRun<'_>, (at, fact): &(SimTime, Fact), columns: &[HostId]) -> Html {
     let words = story::words(run, fact);
     html! {
         tr.warns[story::warns(fact)].named[story::is_named(run, fact)] {
@@ -186,7 +186,7 @@ fn message(run: &FailedRun<'_>, (at, fact): &(SimTime, Fact), columns: &[HostId]
     }
 }
 
-fn details(run: &FailedRun<'_>) -> Markup {
+fn details(run: &FailedRun<'_>) -> Html {
     let facts = run.around()[0];
     let last = &facts[facts.len().saturating_sub(DETAILS_MAX)..];
     html! {

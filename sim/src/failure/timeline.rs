@@ -4,7 +4,7 @@
 use std::{ops::Range, time::Duration};
 
 use havre_runtime::events::text::{self, EventNames};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{chart::Chart, lanes, seconds, story};
 use crate::{fact::Fact, net::HostId, time::SimTime};
@@ -40,7 +40,7 @@ impl ShownTimeline<'_> {
         }
     }
 
-    pub fn render(&self) -> Markup {
+    pub fn render(&self) -> Html {
         let shown = &self.facts[self.facts.partition_point(|(at, _)| *at < self.from)..];
         let end = shown.last().map_or(self.from, |(at, _)| *at);
         let (lanes, machine) = (lanes::of(self.facts, end, self.names), |host| self.machine(host));

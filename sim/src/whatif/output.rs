@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use havre_runtime::terminal;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{Advice, DataLoss, Forecast, ForecastRow, PersonNeeded};
 
@@ -117,7 +117,7 @@ pub fn text(forecast: &Forecast, listed: ListedPairs) -> String {
     text
 }
 
-fn table<'a>(label: &str, rows: impl Iterator<Item = &'a ForecastRow>) -> Markup {
+fn table<'a>(label: &str, rows: impl Iterator<Item = &'a ForecastRow>) -> Html {
     html! {
         .scrolls tabindex="0" role="group" aria-label=(label) {
             table.forecast {
@@ -130,7 +130,7 @@ fn table<'a>(label: &str, rows: impl Iterator<Item = &'a ForecastRow>) -> Markup
     }
 }
 
-fn section(forecast: &Forecast) -> Markup {
+fn section(forecast: &Forecast) -> Html {
     html! {
         h1 { "What if: " (forecast.module) }
         p { strong { (summary(forecast)) } }

@@ -1,7 +1,7 @@
 //! The form that configures and tests company accounts (LDAP).
 
 use axum::{Form, routing::get};
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 
 use super::{DirectorySettings, DirectoryTrial, KEY, lookup, words};
@@ -40,7 +40,7 @@ pub(super) fn routes(table: &mut RouteTable) {
     table.page(AccountRole::Admin, PATH, get(show).post(take));
 }
 
-pub(in crate::access) fn field(label: String, name: &str, value: &str, help: &str) -> Markup {
+pub(in crate::access) fn field(label: String, name: &str, value: &str, help: &str) -> Html {
     html! {
         label {
             (label)
@@ -50,7 +50,7 @@ pub(in crate::access) fn field(label: String, name: &str, value: &str, help: &st
     }
 }
 
-async fn show(visit: Visit) -> Markup {
+async fn show(visit: Visit) -> Html {
     let (l, shared) = (visit.language, &visit.console.shared);
     let set: DirectorySettings = shared.get(KEY).unwrap_or_default();
     let content = html! {

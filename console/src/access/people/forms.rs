@@ -7,7 +7,7 @@ use axum::{
     routing::{get, post},
 };
 use clap::ValueEnum;
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 
 use super::{carry_out, rights, saved, words};
@@ -67,7 +67,7 @@ pub(super) fn routes(table: &mut RouteTable) {
     table.page(AccountRole::Admin, "/people/accounts/{name}/remove", post(remove));
 }
 
-fn password_fields(l: Language) -> Markup {
+fn password_fields(l: Language) -> Html {
     let first = words::new_password(l, accounts::PASSWORD_CHARS_MIN);
     html! {
         @for (name, label) in [("password", first), ("again", words::again(l))] {
@@ -79,7 +79,7 @@ fn password_fields(l: Language) -> Markup {
     }
 }
 
-pub(in crate::access) fn role_fields(l: Language, chosen: AccountRole) -> Markup {
+pub(in crate::access) fn role_fields(l: Language, chosen: AccountRole) -> Html {
     html! {
         fieldset {
             legend { (words::may(l)) }
@@ -93,7 +93,7 @@ pub(in crate::access) fn role_fields(l: Language, chosen: AccountRole) -> Markup
     }
 }
 
-async fn show_new(visit: Visit) -> Markup {
+async fn show_new(visit: Visit) -> Html {
     let l = visit.language;
     let content = html! {
         form #add .card.narrow method="post" action="/people/accounts" {
@@ -137,7 +137,7 @@ async fn show_account(visit: Visit, Path(name): Path<String>) -> Response {
     page::whole(&visit, Screen::People, &title, content).into_response()
 }
 
-async fn show_own(visit: Visit) -> Markup {
+async fn show_own(visit: Visit) -> Html {
     let l = visit.language;
     let content = html! {
         form #password .card.narrow method="post" action="/people/password" {

@@ -9,7 +9,7 @@ use havre_runtime::{
     events::time::{ms_of_stamp, stamp},
     terminal,
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 use tokio::time::timeout;
 
 use super::words;
@@ -73,7 +73,7 @@ async fn gather(console: &Console, count: usize) -> Record<'_> {
     record
 }
 
-pub(super) async fn card(visit: &Visit) -> Markup {
+pub(super) async fn card(visit: &Visit) -> Html {
     let (l, record) = (visit.language, gather(&visit.console, SHOWN_MAX).await);
     let columns = [words::what(l), words::who(l), words::outcome(l)];
     html! {

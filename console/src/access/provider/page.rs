@@ -5,7 +5,7 @@ use axum::{
     extract::Path,
     routing::{get, post},
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{KEY, ProviderError, ProviderSettings, flow, words};
 use crate::{
@@ -29,7 +29,7 @@ pub(in crate::access) fn routes(table: &mut RouteTable) {
     table.page(AccountRole::Admin, "/people/oidc/{seen}/remove", post(remove));
 }
 
-async fn show(visit: Visit) -> Markup {
+async fn show(visit: Visit) -> Html {
     let (l, console) = (visit.language, &visit.console);
     let action = format!("{PATH}/{}", console.shared.version(KEY));
     let set: ProviderSettings = console.shared.get(KEY).unwrap_or_default();

@@ -5,7 +5,7 @@ use axum::{
     routing::{get, post},
 };
 use havre_runtime::events::time::date_of;
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 
 use super::{
@@ -39,7 +39,7 @@ pub(super) fn routes(table: &mut RouteTable) {
     table.page(AccountRole::Admin, REVOKE_PATH, post(take_back));
 }
 
-async fn show(visit: Visit) -> Markup {
+async fn show(visit: Visit) -> Html {
     let (l, tokens) = (visit.language, all(&visit.console.shared));
     let content = html! {
         section #tokens .card data-region {
@@ -78,7 +78,7 @@ async fn show(visit: Visit) -> Markup {
     page::whole(&visit, Screen::People, &words::title(l), content)
 }
 
-fn row(l: Language, token: &ApiToken) -> Markup {
+fn row(l: Language, token: &ApiToken) -> Html {
     let end = token.expires_ms.map_or_else(|| words::never(l), |ms| date_of(ms / 1_000));
     html! {
         tr {

@@ -1,6 +1,6 @@
 //! Renders the forms that add or edit a receiver of alarms. A form never contains a stored secret.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::{
     alarms::{
@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// Renders an empty form for each kind of receiver.
-pub(in crate::alarms) fn to_add(l: Language) -> Markup {
+pub(in crate::alarms) fn to_add(l: Language) -> Html {
     let oid = || OID_DEFAULT.to_owned();
     let office = MicrosoftTarget {
         mail: MailTarget { server: microsoft::SERVER_DEFAULT.to_owned(), ..Default::default() },
@@ -61,7 +61,7 @@ pub(in crate::alarms) fn to_edit(
     name: &str,
     seen: u64,
     channel: &AlarmChannel,
-) -> Markup {
+) -> Html {
     let identity = html! {
         input type="hidden" name="name" value=(name);
         input type="hidden" name="seen" value=(seen);
@@ -69,7 +69,7 @@ pub(in crate::alarms) fn to_edit(
     form(l, channel, identity)
 }
 
-fn form(l: Language, channel: &AlarmChannel, identity: Markup) -> Markup {
+fn form(l: Language, channel: &AlarmChannel, identity: Html) -> Html {
     let languages = Language::ALL.map(|one| (one.code(), one.own_name()));
     html! {
         form.stacked method="post" action={ "/alarms/add/" (channel.target.kind()) } {
@@ -93,20 +93,20 @@ fn form(l: Language, channel: &AlarmChannel, identity: Markup) -> Markup {
     }
 }
 
-fn required(label: &str, name: &str, value: &str) -> Markup {
+fn required(label: &str, name: &str, value: &str) -> Html {
     html! { label { (label) input name=(name) value=(value) autocomplete="off" required; } }
 }
 
-fn optional(label: &str, name: &str, value: &str) -> Markup {
+fn optional(label: &str, name: &str, value: &str) -> Html {
     html! { label { (label) input name=(name) value=(value) autocomplete="off"; } }
 }
 
-fn secret(label: &str, name: &str) -> Markup {
+fn secret(label: &str, name: &str) -> Html {
     html! { label { (label) input type="password" name=(name) autocomplete="new-password"; } }
 }
 
 /// Renders a list of values with their labels. `chosen` is an index into that list.
-fn choice(label: &str, name: &str, options: &[(&str, &str)], chosen: usize) -> Markup {
+fn choice(label: &str, name: &str, options: &[(&str, &str)], chosen: usize) -> Html {
     html! {
         label {
             (label)
@@ -119,11 +119,11 @@ fn choice(label: &str, name: &str, options: &[(&str, &str)], chosen: usize) -> M
     }
 }
 
-fn authority(l: Language, pem: &str) -> Markup {
+fn authority(l: Language, pem: &str) -> Html {
     html! { label { (words::authority(l)) textarea.mono name="authority" rows="2" { (pem) } } }
 }
 
-fn addresses(l: Language, mail: &MailTarget) -> Markup {
+fn addresses(l: Language, mail: &MailTarget) -> Html {
     html! {
         div.columns {
             label {
@@ -138,7 +138,7 @@ fn addresses(l: Language, mail: &MailTarget) -> Markup {
     }
 }
 
-fn mail_server(l: Language, mail: &MailTarget) -> Markup {
+fn mail_server(l: Language, mail: &MailTarget) -> Html {
     let plain = words::unencrypted(l) + " (25)";
     let kinds = [("starttls", "STARTTLS (587)"), ("tls", "TLS (465)"), ("plain", &plain)];
     html! {
@@ -149,7 +149,7 @@ fn mail_server(l: Language, mail: &MailTarget) -> Markup {
     }
 }
 
-fn mail(l: Language, mail: &MailTarget) -> Markup {
+fn mail(l: Language, mail: &MailTarget) -> Html {
     html! {
         (addresses(l, mail))
         (mail_server(l, mail))
@@ -161,7 +161,7 @@ fn mail(l: Language, mail: &MailTarget) -> Markup {
     }
 }
 
-fn microsoft365(l: Language, target: &MicrosoftTarget) -> Markup {
+fn microsoft365(l: Language, target: &MicrosoftTarget) -> Html {
     html! {
         p.help { (words::microsoft_help(l)) }
         (addresses(l, &target.mail))
@@ -185,7 +185,7 @@ fn microsoft365(l: Language, target: &MicrosoftTarget) -> Markup {
     }
 }
 
-fn webhook(l: Language, target: &WebhookTarget) -> Markup {
+fn webhook(l: Language, target: &WebhookTarget) -> Html {
     let formats = [
         ("text", "JSON, Slack, Mattermost"),
         ("card", "Microsoft Teams"),
@@ -200,7 +200,7 @@ fn webhook(l: Language, target: &WebhookTarget) -> Markup {
     }
 }
 
-fn trap(l: Language, target: &TrapTarget) -> Markup {
+fn trap(l: Language, target: &TrapTarget) -> Html {
     html! {
         (required(&words::trap_server(l), "server", &target.receiver))
         div.columns {
@@ -209,7 +209,7 @@ fn trap(l: Language, target: &TrapTarget) -> Markup {
     }
 }
 
-fn trap3(l: Language, target: &SecureTrapTarget) -> Markup {
+fn trap3(l: Language, target: &SecureTrapTarget) -> Html {
     let hashes = [
         ("sha224", "SHA-224"),
         ("sha256", "SHA-256"),
@@ -234,7 +234,7 @@ fn trap3(l: Language, target: &SecureTrapTarget) -> Markup {
     }
 }
 
-fn outside_heartbeat(l: Language, target: &HeartbeatTarget) -> Markup {
+fn outside_heartbeat(l: Language, target: &HeartbeatTarget) -> Html {
     let (least, most) = heartbeat::SECONDS.into_inner();
     html! {
         p.help { (words::heartbeat_help(l)) }

@@ -1,12 +1,12 @@
 //! Renders the part of Markdown that the manual uses: headings, paragraphs, lists, tables, code,
 //! emphasis and links. All text is escaped, and images are left out.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 /// Returns the URL for the target of a link, or `None` to show only the link's text.
 pub(super) type LinkResolver<'a> = &'a dyn Fn(&str) -> Option<String>;
 
-pub(super) fn render(text: &str, links: LinkResolver<'_>) -> Markup {
+pub(super) fn render(text: &str, links: LinkResolver<'_>) -> Html {
     blocks(&text.lines().collect::<Vec<_>>(), links)
 }
 
@@ -17,7 +17,7 @@ fn marker(line: &str) -> Option<usize> {
     (first == "-" || is_number).then_some(first.len() + 1)
 }
 
-fn blocks(mut lines: &[&str], links: LinkResolver<'_>) -> Markup {
+fn blocks(mut lines: &[&str], links: LinkResolver<'_>) -> Html {
     let mut all = Vec::new();
     while let [first, rest @ ..] = lines {
         let extent = |goes_on: fn(&str) -> bool| 1 + rest.iter().take_while(|l| goes_on(l)).count();
@@ -44,7 +44,7 @@ fn blocks(mut lines: &[&str], links: LinkResolver<'_>) -> Markup {
     html! { @for block in all { (block) } }
 }
 
-fn heading(line: &str, links: LinkResolver<'_>) -> Markup {
+fn heading(line: &str, links: LinkResolver<'_>) -> Html {
     let (level, text) = line.split_once(' ').unwrap_or_default();
     let kept = text.chars().filter(|c| c.is_alphanumeric() || " -_".contains(*c));
     let id = kept.collect::<String>().to_lowercase().replace(' ', "-");
@@ -57,8 +57,8 @@ fn heading(line: &str, links: LinkResolver<'_>) -> Markup {
     }
 }
 
-fn table(lines: &[&str], links: LinkResolver<'_>) -> Markup {
-    let cells = |line: &str| -> Vec<Markup> {
+fn table(lines: &[&str], links: LinkResolver<'_>) -> Html {
+    let cells = |line: &str| -> Vec<Html> {
         let line = line.replace("\\|", "\0");
         let cells = line.trim().trim_matches('|').split('|');
         cells.map(|cell| inline(&cell.trim().replace('\0', "|"), links)).collect()
@@ -71,7 +71,7 @@ fn table(lines: &[&str], links: LinkResolver<'_>) -> Markup {
     }
 }
 
-fn list(lines: &[&str], links: LinkResolver<'_>) -> Markup {
+fn list(lines: &[&str], links: LinkResolver<'_>) -> Html {
     let items = lines.chunk_by(|_, next| marker(next).is_none()).map(|item| {
         let indent = marker(item[0]).unwrap_or(0);
         let rest = item[1..].iter().map(|line| {
@@ -89,7 +89,7 @@ fn list(lines: &[&str], links: LinkResolver<'_>) -> Markup {
     }
 }
 
-fn inline(mut text: &str, links: LinkResolver<'_>) -> Markup {
+fn inline(mut text: &str, links: LinkResolver<'_>) -> Html {
     let mut all = Vec::new();
     while let Some(start) = text.find(['`', '*', '[']) {
         let (plain, rest) = text.split_at(start);
@@ -101,7 +101,7 @@ fn inline(mut text: &str, links: LinkResolver<'_>) -> Markup {
 }
 
 /// Renders the code, emphasis or link at the start of `text`, and returns the text after it.
-fn span<'a>(text: &'a str, links: LinkResolver<'_>) -> Option<(Markup, &'a str)> {
+fn span<'a>(text: &'a str, links: LinkResolver<'_>) -> Option<(Html, &'a str)> {
     let between = |mark: &str| text.strip_prefix(mark)?.split_once(mark);
     if let Some((code, rest)) = between("`") {
         return Some((html! { code { (code) } }, rest));

@@ -10,7 +10,7 @@ use axum::{
 };
 use havre_core::status::ModuleStatus;
 use havre_runtime::{api::client::escaped, system::host::quoted};
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 
 use super::{
@@ -70,7 +70,7 @@ async fn show(visit: Visit, Query(EvacuationQuery { node }): Query<EvacuationQue
     page::whole(&visit, Screen::Servers, &title, content).into_response()
 }
 
-fn standing(l: Language, node: &str, status: &EvacuationStatus) -> Markup {
+fn standing(l: Language, node: &str, status: &EvacuationStatus) -> Html {
     html! {
         @if status.running {
             (note(Tone::Warn, words::running(l, node)))
@@ -91,7 +91,7 @@ fn application(
     survey: &EvacuationSurvey,
     module: &ModuleStatus,
     is_running: bool,
-) -> Markup {
+) -> Html {
     let serving = cluster_status.module(&module.name).map(|it| it.verdict.serving.join(", "));
     let (tone, text) = match survey.decide(module) {
         Ok(None) => match serving.filter(|nodes| !nodes.is_empty()) {
@@ -113,7 +113,7 @@ fn application(
     fact(tone, html! { a href={ "/modules/" (module.name) } { (module.name) } " – " (text) })
 }
 
-fn buttons(visit: &Visit, survey: &EvacuationSurvey, status: &EvacuationStatus) -> Markup {
+fn buttons(visit: &Visit, survey: &EvacuationSurvey, status: &EvacuationStatus) -> Html {
     let (l, node) = (visit.language, &survey.own.name);
     if !visit.may(AccountRole::Control) {
         return html! { p.soft { (page::words::may_only_look(l)) } };
@@ -150,7 +150,7 @@ async fn begin(visit: Visit, Query(query): Query<EvacuationQuery>) -> FormResult
     let node = known(&visit, query.node)?;
     let begun = job::begin(Arc::clone(&visit.console), visit.caller(), node).await;
     begun.map_err(|error| words::not_done(visit.language, format!("{error:#}")))?;
-    Ok(FormAnswer::Show(Markup::default()))
+    Ok(FormAnswer::Show(Html::default()))
 }
 
 async fn end(visit: Visit, Query(query): Query<EvacuationQuery>) -> FormResult {

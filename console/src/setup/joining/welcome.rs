@@ -11,7 +11,7 @@ use axum::{
     routing::{get, post},
 };
 use havre_runtime::{api::NodeDescription, system::host::either};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{
     UnjoinedMachine,
@@ -51,12 +51,12 @@ fn knows_code(this: &UnjoinedMachine, headers: &HeaderMap) -> bool {
     cookie(headers, COOKIE).is_some_and(|proof| this.code.is_proved(CodeProver::Browser, proof))
 }
 
-async fn show(State(this): Machine, l: Language, headers: HeaderMap) -> Markup {
+async fn show(State(this): Machine, l: Language, headers: HeaderMap) -> Html {
     let form = if knows_code(&this, &headers) { servers_form(l) } else { code_form(l) };
     page::bare(l, &setup::words::title(l), html! { (SetupStep::Servers.among_all(l)) (form) })
 }
 
-fn code_field(label: &str, name: &str) -> Markup {
+fn code_field(label: &str, name: &str) -> Html {
     html! {
         label {
             (label)
@@ -66,7 +66,7 @@ fn code_field(label: &str, name: &str) -> Markup {
     }
 }
 
-fn code_form(l: Language) -> Markup {
+fn code_form(l: Language) -> Html {
     html! {
         form.card method="post" action="/setup/code" {
             h1 { (words::welcome(l)) }
@@ -78,7 +78,7 @@ fn code_form(l: Language) -> Markup {
     }
 }
 
-fn machine_fields(l: Language, legend: &str, key: &str) -> Markup {
+fn machine_fields(l: Language, legend: &str, key: &str) -> Html {
     html! {
         fieldset.columns {
             legend.role { (legend) }
@@ -88,7 +88,7 @@ fn machine_fields(l: Language, legend: &str, key: &str) -> Markup {
     }
 }
 
-fn servers_form(l: Language) -> Markup {
+fn servers_form(l: Language) -> Html {
     let server = |number: usize| machine_fields(l, &words::server(l, number), &number.to_string());
     let password = |label: String, name: &str| {
         html! {

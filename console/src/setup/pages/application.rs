@@ -7,7 +7,7 @@ use axum::{
     body::Bytes,
     extract::{DefaultBodyLimit, Query},
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 
 use super::{DraftQuery, SetupStep, disks};
@@ -43,7 +43,7 @@ pub(super) struct ChosenApplication {
     application: String,
 }
 
-pub(super) async fn list(visit: Visit) -> Markup {
+pub(super) async fn list(visit: Visit) -> Html {
     let (l, site) = (visit.language, SetupSite::of(&visit));
     let (found, reminders) = (FoundApplications::on(&site).await, disks::reminders(&site).await);
     let content = found.map(|found| {
@@ -67,7 +67,7 @@ pub(super) async fn list(visit: Visit) -> Markup {
     SetupStep::Application.page(&visit, content)
 }
 
-fn tile(site: &SetupSite, known: &KnownApplication, found: &FoundApplications) -> Markup {
+fn tile(site: &SetupSite, known: &KnownApplication, found: &FoundApplications) -> Html {
     let l = site.language;
     html! {
         button.tile name="application" value=(known.key) {
@@ -94,12 +94,12 @@ pub(super) async fn upload(visit: Visit, package: Bytes) -> FormResult {
     Ok(FormAnswer::GoTo(DraftQuery::save(&SetupSite::of(&visit), plan).await?.path("settings")))
 }
 
-pub(super) async fn questions(visit: Visit, Query(draft): Query<DraftQuery>) -> Markup {
+pub(super) async fn questions(visit: Visit, Query(draft): Query<DraftQuery>) -> Html {
     let site = SetupSite::of(&visit);
     SetupStep::Settings.page(&visit, draft.plan(&site).await.map(|plan| form(&site, &plan, draft)))
 }
 
-fn form(site: &SetupSite, plan: &SetupPlan, draft: DraftQuery) -> Markup {
+fn form(site: &SetupSite, plan: &SetupPlan, draft: DraftQuery) -> Html {
     let l = site.language;
     let title = plan.application.map_or_else(|| words::package(l), |known| (known.title)(l));
     let servers: Vec<_> = site.nodes().iter().map(|node| site.address_of(node)).collect();
@@ -150,7 +150,7 @@ fn form(site: &SetupSite, plan: &SetupPlan, draft: DraftQuery) -> Markup {
 }
 
 /// Renders the choice of the module's nodes, which is a membership change.
-fn placement(site: &SetupSite, module: &str) -> Markup {
+fn placement(site: &SetupSite, module: &str) -> Html {
     let (l, seen) = (site.language, site.membership.config().seen_by(Some(module)));
     html! {
         form #placement .card method="post" action="/members" autocomplete="off" {

@@ -2,7 +2,7 @@
 //! problems.
 
 use axum::{Form, extract::Query};
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 
 use super::{DraftQuery, SetupStep};
@@ -21,7 +21,7 @@ pub(super) struct ChosenOffer {
     offer: String,
 }
 
-pub(super) async fn show(visit: Visit, Query(draft): Query<DraftQuery>) -> Markup {
+pub(super) async fn show(visit: Visit, Query(draft): Query<DraftQuery>) -> Html {
     let (l, site) = (visit.language, SetupSite::of(&visit));
     let content = draft.checked(&site).await.map(|checked| {
         html! {
@@ -57,7 +57,7 @@ pub(super) async fn show(visit: Visit, Query(draft): Query<DraftQuery>) -> Marku
     SetupStep::Check.page(&visit, content)
 }
 
-fn finding(l: Language, finding: &SetupFinding, draft: DraftQuery) -> Markup {
+fn finding(l: Language, finding: &SetupFinding, draft: DraftQuery) -> Html {
     html! {
         form.srv.finding method="post" action=(draft.path("check")) {
             (fact(finding.tone, &finding.sentence))

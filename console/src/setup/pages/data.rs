@@ -3,7 +3,7 @@
 
 use axum::{Form, extract::Query};
 use havre_runtime::system::tasks;
-use maud::{Markup, html};
+use maud::{Html, html};
 use tokio::sync::Mutex;
 
 use super::{
@@ -29,12 +29,12 @@ use crate::{
 /// module name, ID or address.
 static PROTECTING: Mutex<()> = Mutex::const_new(());
 
-pub(super) async fn show(visit: Visit, Query(draft): Query<DraftQuery>) -> Markup {
+pub(super) async fn show(visit: Visit, Query(draft): Query<DraftQuery>) -> Html {
     let site = SetupSite::of(&visit);
     SetupStep::Data.page(&visit, draft.checked(&site).await.map(|plan| form(&site, &plan, draft)))
 }
 
-fn form(site: &SetupSite, checked: &CheckedPlan, draft: DraftQuery) -> Markup {
+fn form(site: &SetupSite, checked: &CheckedPlan, draft: DraftQuery) -> Html {
     let (l, module) = (site.language, &checked.module);
     let keep = if module.is_mirror() { " --keep SERVER" } else { "" };
     let concern = |node: &String| Some((words::if_kept(l, node), checked.concern(l, node)?.1));
@@ -74,7 +74,7 @@ fn form(site: &SetupSite, checked: &CheckedPlan, draft: DraftQuery) -> Markup {
     }
 }
 
-fn server(site: &SetupSite, node: &str, survey: &ServerSurvey) -> Markup {
+fn server(site: &SetupSite, node: &str, survey: &ServerSurvey) -> Html {
     let l = site.language;
     html! {
         div.srv {

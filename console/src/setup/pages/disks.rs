@@ -8,7 +8,7 @@ use axum::{
 };
 use futures_util::future::join_all;
 use havre_runtime::volume::block::size;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::SetupStep;
 use crate::{
@@ -37,7 +37,7 @@ pub(super) fn path(node: &str, name: &str) -> String {
 }
 
 /// Renders a field for each folder, with its suggested size.
-pub(super) fn size_fields(l: Language, disks: &[(String, String)]) -> Markup {
+pub(super) fn size_fields(l: Language, disks: &[(String, String)]) -> Html {
     html! {
         @for (at, (folder, size)) in disks.iter().enumerate() {
             label {
@@ -56,7 +56,7 @@ pub(super) fn typed_sizes(fields: &FormFields) -> Vec<String> {
 }
 
 /// Renders a link to each unfinished move, for a user who has closed its page.
-pub(super) async fn reminders(site: &SetupSite) -> Markup {
+pub(super) async fn reminders(site: &SetupSite) -> Html {
     let nodes = if cfg!(windows) { site.nodes() } else { &[] };
     let all = join_all(nodes.iter().map(|node| job::unfinished(site, node))).await;
     html! {
@@ -84,7 +84,7 @@ pub(super) async fn show(visit: Visit, Path((node, name)): Path<(String, String)
     SetupStep::Data.page(&visit, Ok(region)).into_response()
 }
 
-fn under_way(l: Language, node: &str, name: &str, status: &AdoptionStatus) -> Markup {
+fn under_way(l: Language, node: &str, name: &str, status: &AdoptionStatus) -> Html {
     html! {
         (banner(Tone::Warn, &words::moving(l, name, node), words::starts_afterwards(l)))
         section.card {
@@ -98,7 +98,7 @@ fn under_way(l: Language, node: &str, name: &str, status: &AdoptionStatus) -> Ma
     }
 }
 
-fn stopped(l: Language, node: &str, name: &str, status: &AdoptionStatus) -> Markup {
+fn stopped(l: Language, node: &str, name: &str, status: &AdoptionStatus) -> Html {
     let [cause, state] = status.outcome(l, node);
     let disks = status.disks.iter().map(|(folder, bytes)| (folder.clone(), size::text(*bytes)));
     html! {

@@ -6,7 +6,7 @@ use havre_core::{
     config::module::ServiceMode,
     verdict::{Protection, Responsible},
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::SetupStep;
 use crate::{
@@ -20,7 +20,7 @@ use crate::{
     words::Language,
 };
 
-pub(super) async fn show(visit: Visit, Path(name): Path<String>) -> Markup {
+pub(super) async fn show(visit: Visit, Path(name): Path<String>) -> Html {
     let (l, cluster_status) = (visit.language, visit.console.cluster_status());
     let content = match cluster_status.module(&name) {
         Some(module) if module.verdict.protection == Protection::Protected => done(l, module),
@@ -32,7 +32,7 @@ pub(super) async fn show(visit: Visit, Path(name): Path<String>) -> Markup {
     SetupStep::Protected.page(&visit, Ok(region))
 }
 
-fn under_way(l: Language, cluster_status: &ClusterStatus, module: &ModuleOverview) -> Markup {
+fn under_way(l: Language, cluster_status: &ClusterStatus, module: &ModuleOverview) -> Html {
     let (name, texts) = (&module.name, sentences::of(l, cluster_status, module));
     let copy =
         module.members.iter().find_map(|node| cluster_status.status(node, name)?.resync.as_ref());
@@ -52,7 +52,7 @@ fn under_way(l: Language, cluster_status: &ClusterStatus, module: &ModuleOvervie
     }
 }
 
-fn done(l: Language, module: &ModuleOverview) -> Markup {
+fn done(l: Language, module: &ModuleOverview) -> Html {
     let (name, config) = (&module.name, module.installed.as_ref().map(|it| &it.config));
     let can_move = config.is_some_and(|config| config.service.mode == ServiceMode::Mirror);
     html! {
