@@ -273,7 +273,7 @@ fn members_that_do_not_trust_each_other_say_why_and_what_to_do() {
 #[test]
 fn a_renewal_of_the_keys_needs_no_restart_and_leaves_the_mirror_protected() {
     need::root();
-    need::programs(&["script"]);
+    need::programs(&["script", "nft"]);
     let mut site = OperatedCluster::build(|place| {
         let own = place.join("data");
         let mut module = mirror(&own, &[]);
@@ -301,6 +301,12 @@ fn a_renewal_of_the_keys_needs_no_restart_and_leaves_the_mirror_protected() {
     let asked = site.shell(0, &finish);
     assert!(asked.contains("Lock out witness, still running"), "{asked}");
     assert!(membership(&site, 0).changes());
+    // So is the administrator if a running node cannot be checked.
+    let filter = "add chain inet t i {type filter hook input priority 0;}";
+    let rule = "add rule inet t i tcp dport 9453 reject with tcp reset";
+    site.shell(1, &format!("nft 'add table inet t; {filter}; {rule}'"));
+    assert!(site.shell(0, &finish).contains("node2 (unless it has joined"));
+    site.shell(1, "nft delete table inet t");
     // Node2 already shows its new certificate, but its console has kept the running operation.
     assert!(!claim(&site, 1, "paul", "take"), "the renewal has interrupted an operation");
     claim(&site, 1, "anna", "release");

@@ -77,36 +77,39 @@ pub(super) fn finish(dir: &Path) -> Result<()> {
 /// Fails if finishing would lock out a running member by mistake. Returns what to say about the
 /// members that are locked out on purpose.
 fn consider_members(dir: &Path, own: &ClusterMembership) -> Result<String> {
-    let names = crate::block_on(not_joined(dir))?.join(", ");
-    if names.is_empty() {
-        return Ok(String::new());
-    }
-    let remedy = "run `havre cluster join` there with the new bundle";
-    let unfinished = format!(
-        "the renewal stays unfinished, because a running member has not joined: {names}; {remedy}"
-    );
+    let RenewalProgress { not_joined, unchecked } = crate::block_on(progress(dir))?;
     // Only a new key is meant to exclude a machine. That machine may well be running, because it is
     // compromised, so a script must be able to lock it out without a question.
     let bundle = own.bundle();
-    ensure!(bundle.earlier.iter().any(|earlier| earlier.key != bundle.key), "{unfinished}");
-    let question = format!("Lock out {names}, still running with the old keys");
+    let has_new_key = bundle.earlier.iter().any(|earlier| earlier.key != bundle.key);
+    let may_lock_out = has_new_key || not_joined.is_empty();
+    let doubtful = |node| format!("{node} (unless it has joined; its admin port does not answer)");
+    let names = Vec::from_iter(not_joined.into_iter().chain(unchecked.into_iter().map(doubtful)));
+    if names.is_empty() {
+        return Ok(String::new());
+    }
+    let (names, remedy) = (names.join(", "), "run `havre cluster join` there with the new bundle");
+    let unfinished = format!(
+        "the renewal stays unfinished, because a running member has not joined: {names}; {remedy}"
+    );
+    ensure!(may_lock_out, "{unfinished}");
+    let question = format!("Lock out {names}, still running with the old bundle");
     ensure!(!io::stdin().is_terminal() || Dialogue::Asking.agrees(&question)?, "{unfinished}");
     Ok(format!(
-        "locked out, although still running: {names}; unless that machine is lost, {remedy}, \
-         because the applications are not protected without it\n"
+        "locked out, although still running: {names}\nunless that machine is lost, {remedy}\n"
     ))
 }
 
-/// Returns the running members that lack the new bundle. Returns none if the local daemon cannot
+/// Asks the local daemon which running members lack the new bundle. Names none if the daemon cannot
 /// tell, because a renewal must be able to end without the daemon.
-async fn not_joined(dir: &Path) -> Result<Vec<String>> {
+async fn progress(dir: &Path) -> Result<RenewalProgress> {
     let (client, begun) = (AdminClient::of(dir), Instant::now());
-    let mut known = Vec::new();
+    let mut known = RenewalProgress::default();
     loop {
         let is_last = begun.elapsed() > JOIN_LIMIT;
         match client.get::<RenewalProgress>(renewal::PATH).await {
-            Ok(progress) if progress.not_joined.is_empty() => return Ok(Vec::new()),
-            Ok(progress) => known = progress.not_joined,
+            Ok(progress) if progress == RenewalProgress::default() => return Ok(progress),
+            Ok(progress) => known = progress,
             Err(ClientError::NotRunning(_) | ClientError::UnknownRoute) => return Ok(known),
             // The API restarts when the daemon notices its own new bundle.
             Err(_) => {}

@@ -163,10 +163,11 @@ impl RemoteNodes {
         }
     }
 
-    /// Returns whether a node runs, and has only a certificate that `security` has replaced.
-    pub(crate) async fn is_outdated(&self, id: NodeId, security: &StreamSecurity) -> bool {
-        let opened = self.current().open(id, security).await;
-        opened.is_ok_and(|stream| !security.is_current(&stream, id))
+    /// Returns whether a node has a certificate of the newest CA in `security`, or `None` if no
+    /// handshake with it succeeds.
+    pub(crate) async fn is_renewed(&self, id: NodeId, security: &StreamSecurity) -> Option<bool> {
+        let stream = self.current().open(id, security).await.ok()?;
+        Some(security.is_current(&stream, id))
     }
 
     async fn open(

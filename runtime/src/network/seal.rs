@@ -169,9 +169,9 @@ pub enum Rejected {
     #[error("addressed to another node: check the addresses in cluster.xml")]
     Misaddressed,
     #[error(
-        "sealed with a wrong key, or altered: repeat `havre cluster join` on the sender, or switch \
-         the sender off if it was removed or replaced; a new machine or a key change causes this \
-         briefly"
+        "sealed with a wrong key, or altered: repeat `havre cluster join` on the sender or here, \
+         wherever the bundle is older, or switch the sender off if it was removed or replaced; a \
+         new machine or a key change causes this briefly"
     )]
     Seal,
     /// The datagram was already received, or is too old for the anti-replay window.

@@ -30,10 +30,12 @@ const PROBES: u64 = 12;
 const PROBE_PERIOD: Duration = Duration::from_millis(80);
 
 /// The state of a renewal of the keys or certificates, as one node sees it.
-#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RenewalProgress {
     /// The members that answer, but only with the keys or certificates from before the renewal.
     pub not_joined: Vec<String>,
+    /// The nodes whose heartbeats arrive, but whose admin port does not answer.
+    pub unchecked: Vec<String>,
 }
 
 pub(super) fn routes() -> Router<Arc<Api>> {
@@ -50,16 +52,22 @@ async fn progress(State(api): State<Arc<Api>>) -> Result<Json<RenewalProgress>, 
     }
     let security = own.stream_security().map_err(unusable)?;
     let handshake = |node| {
-        let (neighbours, security) = (api.neighbours.clone()?, security.clone());
-        Some((node, tasks::spawn(async move { neighbours.is_outdated(node, &security).await })))
+        let (neighbours, security) = (api.neighbours.clone(), security.clone());
+        (node, tasks::spawn(async move { neighbours?.is_renewed(node, &security).await }))
     };
     let peers = own.config().node_ids().filter(|node| *node != own.node());
-    let handshakes = Vec::from_iter(peers.filter_map(handshake));
+    let handshakes = Vec::from_iter(peers.map(handshake));
     let incarnation = Incarnation(u64::from_be_bytes(cluster::random().map_err(unusable)?));
     let has_outdated_witness = is_witness_outdated(&api, &own, incarnation).await?;
-    for (node, is_outdated) in handshakes {
-        if is_outdated.await.unwrap_or(false) {
-            progress.not_joined.push(own.config().name_of(node).to_owned());
+    let modules = api.inbox.status().await?.modules;
+    let is_heard =
+        |node| modules.iter().flat_map(|it| &it.peers).any(|it| it.node == node && it.alive);
+    for (node, is_renewed) in handshakes {
+        let name = own.config().name_of(node).to_owned();
+        match is_renewed.await.ok().flatten() {
+            Some(false) => progress.not_joined.push(name),
+            None if is_heard(node) => progress.unchecked.push(name),
+            _ => {}
         }
     }
     let witness = || own.config().name_of(NodeId::WITNESS).to_owned();

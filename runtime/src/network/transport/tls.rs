@@ -47,7 +47,7 @@ pub enum TlsError {
     },
     #[error(
         "{whose} is not a member of this cluster: run `havre cluster join` there with the bundle \
-         that belongs to this cluster"
+         that belongs to this cluster, or here if this machine has missed a renewal"
     )]
     NotThisCluster {
         /// The peer's name, or a description of the client if it is unknown.
