@@ -58,6 +58,7 @@ pub fn start(
         tasks::spawn(crate::backup::keep(Arc::clone(&console)));
         tasks::spawn(crate::drill::keep(Arc::clone(&console)));
         tasks::spawn(crate::setup::evacuation::end_interrupted(Arc::clone(&console)));
+        tasks::spawn(crate::settings::resumption::keep(Arc::clone(&console)));
         tasks::spawn(crate::members::adopt_modules(Arc::clone(&console)));
         tasks::spawn(crate::members::fetch_newer_settings(Arc::clone(&console)));
         tasks::spawn(crate::exchange::keep(Arc::clone(&console)));

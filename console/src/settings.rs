@@ -7,7 +7,7 @@
 //! node prevents two users from applying changes at the same time. `editor`, `form` and `review`
 //! make up the page, and `api` offers the same functions to programs. `items` adds and removes
 //! folders, addresses, ports and checkers. `trial` runs the `preflight` checks on the servers, and
-//! `removal` removes a whole module.
+//! `removal` removes a whole module. `resumption` starts a module whose change was interrupted.
 //!
 //! Only admins can see settings, because settings contain passwords and scripts run as root.
 
@@ -24,6 +24,7 @@ mod plan;
 pub(crate) mod preflight;
 pub(crate) mod refusal;
 mod removal;
+pub(crate) mod resumption;
 mod review;
 mod stored;
 mod trial;

@@ -1,22 +1,27 @@
-//! Tests evacuations and drills during which the application fails on the other node.
+//! Tests evacuations, drills and changes of settings during which something fails.
 
 use std::{
     fs,
     io::{BufRead, BufReader},
     os::unix::fs::symlink,
     path::PathBuf,
+    time::Duration,
 };
 
-use havre_core::status::State;
-use havre_runtime::api::client::AdminClient;
+use havre_core::status::{Phase, State};
+use havre_lab::machines::cluster::ClusterSpec;
+use havre_runtime::api::client::{AdminClient, ClientError};
 use rustix::process::{Pid, Signal, kill_process};
+use serde_json::json;
 
 use crate::{
     fault_support::{mirror, two_nodes},
     faults_disks::dependent_mirrors,
     need,
-    site::OperatedCluster,
+    site::{OperatedCluster, until},
 };
+
+const ENDLESS_STOP: &str = "#!/bin/sh\nwhile [ -e \"$SAFEVAR/stopping\" ]; do sleep 0.1; done\n";
 
 #[test]
 fn a_failed_evacuation_brings_a_dependent_back_together_with_its_dependency() {
@@ -69,10 +74,9 @@ fn checked_mirror(checker: &str, life: &str, default_primary: &str) -> OperatedC
     let mut site = OperatedCluster::build(|place| {
         let own = place.join("data");
         let start = "#!/bin/sh\nsleep \"$(cat \"$SAFEVAR/life\")\" 0.0123 >/dev/null 2>&1 &\n";
-        let stop = "#!/bin/sh\nwhile [ -e \"$SAFEVAR/stopping\" ]; do sleep 0.1; done\n";
         symlink("/bin/sh", place.join("shell")).expect("links");
         let probe = format!("#!{}\n", place.join("shell").display());
-        let scripts = [("start_prim", start), ("poststop", stop), ("probe", &probe)];
+        let scripts = [("start_prim", start), ("poststop", ENDLESS_STOP), ("probe", &probe)];
         let mut module = mirror(&own.join("files"), &scripts);
         module.name = "db".into();
         let service = format!(r#"<service defaultprim="{default_primary}""#);
@@ -149,6 +153,70 @@ fn a_console_that_was_restarted_during_an_evacuation_returns_the_node_to_service
     fs::remove_file(stopping).expect("it exists");
     site.start(0);
     site.reaches(0, "db", &[State::Second, State::Prim, State::Alone]);
+}
+
+/// Begins a change of settings on `holder`, and keeps it in its stop until the returned file is
+/// removed.
+fn begin_endless_change(site: &OperatedCluster, holder: usize) -> PathBuf {
+    site.says(holder, "state -v", &["is protected"]);
+    let file = site.cluster.state_dir(0).join("stopping");
+    fs::write(&file, "").expect("writes");
+    let change = async |client: AdminClient| {
+        let now: serde_json::Value = client.get("/api/v1/settings/db").await?;
+        let text = now["files"]["conf/userconfig.xml"].as_str().expect("a text");
+        let text = text.replace(" async=\"none\"", "").replace("<rfs", "<rfs async=\"second\"");
+        let files = json!({ "conf/userconfig.xml": text });
+        let change = json!({ "base": now["version"], "files": files });
+        let is_stopping = async {
+            while client.module_status("db").await?.state != State::Stop {
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+            Ok::<_, ClientError>(())
+        };
+        tokio::select! {
+            reply = client.post::<serde_json::Value>("/api/v1/settings/db?stop=true", &change) => {
+                panic!("the change has ended: {reply:?}")
+            }
+            stopping = is_stopping => stopping,
+        }
+    };
+    site.cluster.ask(holder, change).expect("the change begins");
+    until(|| (site.status(0, "db").phase == Phase::Transient).then_some(()), || site.log(0, "db"));
+    file
+}
+
+#[test]
+fn a_node_starts_again_although_its_daemon_has_died_during_a_change_of_settings() {
+    let mut site = short_lived_on_node2("600", "alone");
+    let stopping = begin_endless_change(&site, 1);
+    site.cluster.kill_daemon(1).expect("it runs");
+    fs::remove_file(stopping).expect("it exists");
+    site.start(1);
+    site.says(1, "cmdlog", &["interrupted change of settings", "start"]);
+    assert_ne!(site.status(1, "db").state, State::Stop);
+}
+
+#[test]
+#[ignore = "soak: waits for 30 s, and an ordinary test restarts the daemon of the change"]
+fn the_application_returns_although_the_server_that_changed_its_settings_has_lost_power() {
+    need::root();
+    let mut site = OperatedCluster::build(|place| {
+        let own = place.join("data");
+        let mut module = mirror(&own, &[("poststop", ENDLESS_STOP)]);
+        module.userconfig = module.userconfig.replace("quorum=\"none\"", "quorum=\"lease\"");
+        ClusterSpec { witness: true, ..two_nodes(&own, vec![module]) }
+    });
+    site.cluster.start(2).expect("the witness starts");
+    (0..2).for_each(|node| site.start(node));
+    site.commands(0, "prim -m db");
+    site.commands(1, "second -m db");
+    assert_eq!(site.whole("db"), 0);
+    let stopping = begin_endless_change(&site, 1);
+    site.cluster.power_off(1).expect("loses power");
+    fs::remove_file(stopping).expect("it exists");
+    site.reaches(0, "db", &[State::Stop]);
+    site.says(0, "cmdlog", &["interrupted change of settings"]);
+    site.reaches(0, "db", &[State::Alone]);
 }
 
 #[test]

@@ -23,7 +23,11 @@ use thiserror::Error;
 use tokio::time::sleep;
 
 use super::OpenChoice;
-use crate::{context::Console, settings::claim::HeldClaims, words::Language};
+use crate::{
+    context::Console,
+    settings::{claim::HeldClaims, resumption::StartDuty},
+    words::Language,
+};
 
 /// The timeout of one step. With the default timeouts, this covers a script and its forced retry.
 const STEP_LIMIT: Duration = Duration::from_mins(11);
@@ -181,10 +185,17 @@ impl<'a> Steps<'a> {
             let taken = claims.take(node).await;
             taken.map_err(|refusal| ChoiceFailure::Unclaimed(refusal.sentence(Language::En)))?;
         }
+        // Only this choice stops a healthy pair. After any other, a plain `start` could bring back
+        // the primary that the user has rejected.
+        let is_restart = self.chosen.witness == Some(WitnessChange::Restore);
+        let restarted = if is_restart { vec![keep.clone(), other.clone()] } else { Vec::new() };
+        claims.note_start(&restarted, StartDuty::Owed).await;
         tokio::select! {
-            done = self.run() => done,
+            done = self.run() => done?,
             never = claims.renew() => match never {},
         }
+        claims.note_start(&restarted, StartDuty::Done).await;
+        Ok(())
     }
 
     async fn run(&self) -> Result<(), ChoiceFailure> {

@@ -1,7 +1,7 @@
 //! Applies a change of settings. It claims (locks) the module, stops it if necessary, distributes
 //! the package and starts the module again. It also logs who made the change.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use havre_core::{effect::ModuleCommand, status::State};
 use havre_runtime::{
@@ -22,6 +22,7 @@ use super::{
     draft::{DraftEdit, SettingsDraft},
     plan::{ChangeConsent, ChangePlan},
     refusal::SettingsRefusal,
+    resumption::StartDuty,
     stored::{LastChange, SettingsVersion},
 };
 use crate::{commands, context::Console, words::Language};
@@ -106,12 +107,12 @@ impl Change<'_> {
             return Err(SettingsRefusal::Differs(node.clone()));
         }
         tokio::select! {
-            done = self.apply() => done,
+            done = self.apply(claims) => done,
             never = claims.renew() => match never {},
         }
     }
 
-    async fn apply(&self) -> Result<AppliedSettings, SettingsRefusal> {
+    async fn apply(&self, claims: &HeldClaims<'_>) -> Result<AppliedSettings, SettingsRefusal> {
         // The distribution runs `confcheck` itself.
         let found = self.plan.preflight(self.console, Language::En, &self.nodes, false).await?;
         if found.obstacles().next().is_some() {
@@ -129,14 +130,20 @@ impl Change<'_> {
         if !stopped.is_empty() {
             distribution.check().await.map_err(|refused| SettingsRefusal::Objections(refused.0))?;
         }
+        claims.note_start(&stopped, StartDuty::Owed).await;
         let report = self.stop_and_distribute(&stopped, distribution).await;
         // Start the module even if the change was refused. It then runs with its previous settings.
         let not_started = self.give(ModuleCommand::Start, &stopped).await;
+        stopped.retain(|node| !not_started.contains_key(node));
+        claims.note_start(&stopped, StartDuty::Done).await;
         let DistributionReport { configured, left_behind } = report?;
         let scripts = (configured.iter())
             .filter_map(|one| Some(format!("{}: {}", one.node, one.scripts.complaint()?)));
-        let problems =
-            left_behind.iter().map(ToString::to_string).chain(scripts).chain(not_started);
+        let problems = left_behind
+            .iter()
+            .map(ToString::to_string)
+            .chain(scripts)
+            .chain(not_started.into_values());
         let nodes = configured.iter().map(|one| one.node.clone()).collect();
         Ok(AppliedSettings { version, nodes, problems: problems.collect() })
     }
@@ -148,7 +155,7 @@ impl Change<'_> {
     ) -> Result<DistributionReport, SettingsRefusal> {
         let refused = self.give(ModuleCommand::Stop, to_stop).await;
         if !refused.is_empty() {
-            return Err(SettingsRefusal::Failed(refused.join("\n")));
+            return Err(SettingsRefusal::Failed(Vec::from_iter(refused.into_values()).join("\n")));
         }
         for node in to_stop {
             if !has_stopped(self.console, node, &self.plan.module).await {
@@ -159,14 +166,15 @@ impl Change<'_> {
         done.map_err(|refused| SettingsRefusal::Objections(refused.0))
     }
 
-    /// Sends a command to the nodes, and returns their refusals.
-    async fn give(&self, command: ModuleCommand, nodes: &[String]) -> Vec<String> {
+    /// Sends a command to the nodes, and returns their refusals by node.
+    async fn give(&self, command: ModuleCommand, nodes: &[String]) -> BTreeMap<String, String> {
         if nodes.is_empty() {
-            return Vec::new();
+            return BTreeMap::new();
         }
         let all =
             commands::give(self.console, self.caller, &self.plan.module, command, nodes).await;
-        all.into_iter().filter_map(|one| Some(format!("{}: {}", one.node, one.error?))).collect()
+        let refusals = all.into_iter().filter_map(|one| Some((one.node, one.error?)));
+        refusals.map(|(node, error)| (node.clone(), format!("{node}: {error}"))).collect()
     }
 
     async fn record(&self, verb: &str, done: &Result<AppliedSettings, SettingsRefusal>) {

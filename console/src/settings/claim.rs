@@ -32,6 +32,7 @@ use tokio::time::{sleep, timeout};
 
 use super::{
     refusal::SettingsRefusal,
+    resumption::{self, StartDuty},
     stored::{SettingsVersion, StoredSettings, on_disk},
 };
 use crate::{
@@ -62,6 +63,9 @@ enum ClaimStep {
 struct ClaimRequest {
     holder: ClaimHolder,
     step: ClaimStep,
+    /// Older releases ignore this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    start: Option<StartDuty>,
 }
 
 #[derive(Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -81,6 +85,11 @@ impl SettingsClaims {
     pub(crate) fn is_any_held(&self) -> bool {
         let claims = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         claims.values().any(|(_, end)| *end > Instant::now())
+    }
+
+    pub(super) fn is_held(&self, module: &str) -> bool {
+        let claims = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        claims.get(module).is_some_and(|(_, end)| *end > Instant::now())
     }
 
     fn decide(&self, module: &str, request: &ClaimRequest, now: Instant) -> ClaimAnswer {
@@ -110,7 +119,11 @@ async fn answer(
     Path(module): Path<String>,
     Json(request): Json<ClaimRequest>,
 ) -> Result<Json<ClaimAnswer>, RefusedRequest> {
-    Ok(Json(match console.state::<SettingsClaims>().decide(&module, &request, Instant::now()) {
+    let answer = console.state::<SettingsClaims>().decide(&module, &request, Instant::now());
+    if let (ClaimAnswer::Granted(_), Some(duty)) = (&answer, request.start) {
+        resumption::note(&console, &module, duty).await;
+    }
+    Ok(Json(match answer {
         ClaimAnswer::Granted(_) if request.step == ClaimStep::Take => {
             ClaimAnswer::Granted(prepare(&console, &module).await?)
         }
@@ -170,7 +183,7 @@ impl<'a> HeldClaims<'a> {
         node: &'a str,
     ) -> Result<Option<SettingsVersion>, SettingsRefusal> {
         self.nodes.push(node);
-        match self.ask(node, ClaimStep::Take).await {
+        match self.ask(node, ClaimStep::Take, None).await {
             Ok(ClaimAnswer::Granted(version)) => Ok(version),
             Ok(ClaimAnswer::HeldBy(by)) => Err(SettingsRefusal::Claimed(by)),
             // This node runs an old Havre release without claims. Such a release has no console
@@ -190,16 +203,27 @@ impl<'a> HeldClaims<'a> {
         }
     }
 
+    /// Tells the nodes whether they are to start the module themselves when the claim has ended.
+    pub(crate) async fn note_start(&self, nodes: &[String], duty: StartDuty) {
+        let tell = async |node: &String| self.ask(node, ClaimStep::Renew, Some(duty)).await;
+        join_all(nodes.iter().map(|node| timeout(RENEWAL, tell(node)))).await;
+    }
+
     pub(crate) async fn release(self) {
         self.send_to_all(ClaimStep::Release).await;
     }
 
     async fn send_to_all(&self, step: ClaimStep) {
-        join_all(self.nodes.iter().map(|node| timeout(RENEWAL, self.ask(node, step)))).await;
+        join_all(self.nodes.iter().map(|node| timeout(RENEWAL, self.ask(node, step, None)))).await;
     }
 
-    async fn ask(&self, node: &str, step: ClaimStep) -> Result<ClaimAnswer, ClientError> {
-        let request = ClaimRequest { holder: self.holder.clone(), step };
+    async fn ask(
+        &self,
+        node: &str,
+        step: ClaimStep,
+        start: Option<StartDuty>,
+    ) -> Result<ClaimAnswer, ClientError> {
+        let request = ClaimRequest { holder: self.holder.clone(), step, start };
         self.console.client(node).post(&self.path, &request).await
     }
 }
@@ -212,7 +236,8 @@ mod tests {
     fn a_claim_blocks_others_until_it_is_released_or_expires() {
         let (claims, start) = (SettingsClaims::default(), Instant::now());
         let granted = |by: &str, step, second| {
-            let request = ClaimRequest { holder: ClaimHolder { by: by.into(), number: 1 }, step };
+            let holder = ClaimHolder { by: by.into(), number: 1 };
+            let request = ClaimRequest { holder, step, start: None };
             let now = start + Duration::from_secs(second);
             claims.decide("db", &request, now) == ClaimAnswer::Granted(None)
         };
