@@ -450,8 +450,11 @@ impl Mirror {
         if matches!(self.mode, MirrorMode::Promoting { .. }) && self.has_lost_storage() {
             self.retract(now, out);
         }
+        // A stop that is under way must still end in STOP, or the module would start again.
+        let stop =
+            self.stop_goal.take().filter(|it| matches!(it, StopGoal::Stop | StopGoal::Shutdown));
         self.transition(now, MirrorMode::Fencing { from }, fence_reason(&goal), out);
-        (self.stop_goal, self.leaving_is_forced) = (Some(goal), true);
+        (self.stop_goal, self.leaving_is_forced) = (stop.or(Some(goal)), true);
         self.clean(now, out);
     }
 
