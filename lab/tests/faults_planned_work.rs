@@ -197,6 +197,31 @@ fn a_node_starts_again_although_its_daemon_has_died_during_a_change_of_settings(
 }
 
 #[test]
+fn a_change_of_settings_ends_if_the_other_node_starts_again_meanwhile() {
+    let site = short_lived_on_node2("600", "alone");
+    let stopping = begin_endless_change(&site, 1);
+    site.does(0, "start -m db");
+    fs::remove_file(stopping).expect("it exists");
+    site.whole("db");
+}
+
+#[test]
+fn a_node_gives_up_settings_that_an_interrupted_change_has_applied_only_there() {
+    let mut site = short_lived_on_node2("600", "alone");
+    site.stop(1);
+    // This is the state after a power cut between the two nodes' activations.
+    let state_dir = site.cluster.state_dir(1);
+    let active = state_dir.join("active/db/conf/userconfig.xml");
+    let text = fs::read_to_string(&active).expect("reads");
+    fs::write(active, text.replace("async=\"none\"", "async=\"second\"")).expect("writes");
+    fs::create_dir(state_dir.join("resume")).expect("creates");
+    fs::write(state_dir.join("resume/db"), "").expect("writes");
+    site.start(1);
+    site.says(1, "cmdlog", &["take the settings of node1"]);
+    site.whole("db");
+}
+
+#[test]
 #[ignore = "soak: waits for 30 s, and an ordinary test restarts the daemon of the change"]
 fn the_application_returns_although_the_server_that_changed_its_settings_has_lost_power() {
     need::root();

@@ -3,7 +3,11 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use havre_core::{effect::ModuleCommand, status::State};
+use futures_util::future::join_all;
+use havre_core::{
+    effect::ModuleCommand,
+    status::{Phase, State},
+};
 use havre_runtime::{
     api::{
         distribution::{DistributionReport, PackageDistribution},
@@ -14,7 +18,7 @@ use havre_runtime::{
 };
 use schemars::JsonSchema;
 use serde::Serialize;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::warn;
 
 use super::{
@@ -30,6 +34,8 @@ use crate::{commands, context::Console, words::Language};
 /// How long to wait for a module to stop. With the default timeouts, this covers a stop script and
 /// its forced retry.
 const STOP_LIMIT: Duration = Duration::from_mins(11);
+/// A stop may pass through a stable state, for example after fencing, but not for longer than this.
+const PAUSE_MAX: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(100);
 
 #[derive(Serialize, JsonSchema)]
@@ -65,19 +71,29 @@ pub(super) async fn run(
     .await?
 }
 
-/// Waits until a module has stopped on a node, and returns `false` on timeout. Returns `true` if
-/// the node does not respond, because the caller's next request reports that failure.
-pub(super) async fn has_stopped(console: &Console, node: &str, module: &str) -> bool {
-    let wait = async {
-        while let Ok(reply) = console.client(node).status().await {
-            let status = reply.node.modules.iter().find(|one| one.name == module);
-            if status.is_none_or(|status| status.state == State::Stop) {
-                return;
+/// Waits until a module has stopped on the nodes, and returns a node on which it has not. A node
+/// that does not respond counts as stopped, because the caller's next request reports that failure.
+pub(super) async fn await_stop(
+    console: &Console,
+    nodes: &[String],
+    module: &str,
+) -> Option<String> {
+    let has_stopped = async |node: &String| {
+        let mut active_at = None;
+        while let Ok(status) = console.client(node).module_status(module).await {
+            match (status.state, status.phase) {
+                (State::Stop, _) => break,
+                (_, Phase::Transient) => active_at = Some(Instant::now()),
+                // The module has started again, for example because its daemon was restarted.
+                _ if active_at.is_some_and(|at| at.elapsed() > PAUSE_MAX) => return false,
+                _ => {}
             }
             sleep(POLL).await;
         }
+        true
     };
-    timeout(STOP_LIMIT, wait).await.is_ok()
+    let all = join_all(nodes.iter().map(|node| timeout(STOP_LIMIT, has_stopped(node)))).await;
+    nodes.iter().zip(all).find(|(_, stopped)| *stopped != Ok(true)).map(|(node, _)| node.clone())
 }
 
 struct Change<'a> {
@@ -157,10 +173,8 @@ impl Change<'_> {
         if !refused.is_empty() {
             return Err(SettingsRefusal::Failed(Vec::from_iter(refused.into_values()).join("\n")));
         }
-        for node in to_stop {
-            if !has_stopped(self.console, node, &self.plan.module).await {
-                return Err(SettingsRefusal::DoesNotStop(node.clone()));
-            }
+        if let Some(node) = await_stop(self.console, to_stop, &self.plan.module).await {
+            return Err(SettingsRefusal::DoesNotStop(node));
         }
         let done = distribution.run().await;
         done.map_err(|refused| SettingsRefusal::Objections(refused.0))

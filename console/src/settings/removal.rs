@@ -26,7 +26,7 @@ use serde::{Deserialize, Serialize};
 use tracing::warn;
 
 use super::{
-    apply::has_stopped, claim::HeldClaims, plan::first_silent, refusal::SettingsRefusal,
+    apply::await_stop, claim::HeldClaims, plan::first_silent, refusal::SettingsRefusal,
     stored::LastChange,
 };
 use crate::{
@@ -256,10 +256,8 @@ impl<'a> Removal<'a> {
         if let Some((node, error)) = given.into_iter().find_map(|it| Some((it.node, it.error?))) {
             return Err(RemovalFailure::Failed(node, error));
         }
-        for node in &started {
-            if !has_stopped(console, node, name).await {
-                return Err(RemovalFailure::DoesNotStop(node.clone()));
-            }
+        if let Some(node) = await_stop(console, &started, name).await {
+            return Err(RemovalFailure::DoesNotStop(node));
         }
         // This node comes last, so that its console still has the module if a step fails.
         having.sort_by_key(|node| *node == console.own_name());

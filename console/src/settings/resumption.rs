@@ -5,7 +5,13 @@
 //! removes the note when it has started the module there. A node acts on a note that has outlived
 //! the change's [claim](super::claim).
 
-use std::{fs, io, path::PathBuf, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeSet,
+    fs, io,
+    path::PathBuf,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
 
 use havre_core::{
     effect::ModuleCommand,
@@ -35,6 +41,19 @@ pub(crate) enum StartDuty {
     Done,
 }
 
+/// The modules whose change was interrupted, and that have neither run nor been stopped since.
+/// This node may have settings from that change which the other node has never received.
+#[derive(Default)]
+pub(crate) struct InterruptedChanges(Mutex<BTreeSet<String>>);
+
+fn interrupted(console: &Console) -> MutexGuard<'_, BTreeSet<String>> {
+    console.state::<InterruptedChanges>().0.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+pub(crate) fn was_interrupted(console: &Console, module: &str) -> bool {
+    interrupted(console).contains(module)
+}
+
 fn folder(console: &Console) -> PathBuf {
     console.state_dir().join("resume")
 }
@@ -61,6 +80,11 @@ pub(super) async fn note(console: &Console, module: &str, duty: StartDuty) {
 
 pub(crate) async fn keep(console: Arc<Console>) {
     loop {
+        let cluster_status = console.cluster_status();
+        interrupted(&console).retain(|module| {
+            let status = cluster_status.status(console.own_name(), module);
+            status.is_none_or(|it| it.phase != Phase::Ready && it.state != State::Stop)
+        });
         let folder = folder(&console);
         let read = move || -> Vec<String> {
             let entries = fs::read_dir(folder).into_iter().flatten().flatten();
@@ -81,6 +105,7 @@ async fn resume(console: &Console, module: &str) -> bool {
     if console.state::<SettingsClaims>().is_held(module) {
         return false;
     }
+    interrupted(console).insert(module.to_owned());
     match node.modules.iter().find(|it| it.name == module) {
         // A stop that is still under way must not count as a running module.
         Some(status) if status.phase == Phase::Transient => false,

@@ -2,7 +2,8 @@
 //! a node with other settings cannot become secondary.
 //!
 //! The primary's settings count as newer only if they have replaced this node's. Settings that an
-//! administrator has prepared on the secondary first are therefore kept.
+//! administrator has prepared on the secondary first are therefore kept. Settings that an
+//! interrupted change has left only on this node are replaced.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -18,7 +19,11 @@ use havre_runtime::{
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{LIST, OfferedModules, offered_by};
-use crate::{context::Console, settings::claim::HeldClaims, words::Language};
+use crate::{
+    context::Console,
+    settings::{claim::HeldClaims, resumption},
+    words::Language,
+};
 
 const CHECK_PERIOD: Duration = Duration::from_secs(3);
 /// The pause after an attempt, which may have run the module's `confcheck` on both nodes.
@@ -80,9 +85,9 @@ async fn fetch(
         let earlier = offered.modules.iter().filter(|it| it.name == *module);
         Vec::from_iter([active].into_iter().chain(earlier.flat_map(|it| it.earlier.clone())))
     };
-    if here.layout != there.layout
-        || !is_newer(&history(&there, signature), &history(&here, own.signature))
-    {
+    let is_due = is_newer(&history(&there, signature), &history(&here, own.signature))
+        || resumption::was_interrupted(console, module);
+    if here.layout != there.layout || !is_due {
         return Ok(());
     }
     let mut claims = HeldClaims::new(console, caller, module);
