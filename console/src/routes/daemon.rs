@@ -100,7 +100,7 @@ mod tests {
             include_str!("../../../runtime/src/api/configuration.rs"),
         ];
         let routes = sources.iter().flat_map(|source| source.split(".route(\"").skip(1));
-        let paths = routes.filter_map(|rest| rest.split('"').next());
+        let paths = routes.filter_map(|rest| rest.split('"').next()).chain([super::renewal::PATH]);
         let served: std::collections::BTreeSet<_> = paths.filter(|p| !p.contains('*')).collect();
         assert_eq!(served, super::operations().iter().map(|operation| operation.path).collect());
     }
