@@ -222,6 +222,24 @@ fn a_node_gives_up_settings_that_an_interrupted_change_has_applied_only_there() 
 }
 
 #[test]
+fn two_waiting_nodes_complete_a_change_that_has_reached_only_one_of_them() {
+    let site = short_lived_on_node2("600", "alone");
+    site.does(0, "-H * stop -m db");
+    (0..2).for_each(|node| site.reaches(node, "db", &[State::Stop]));
+    let installed = site.cluster.state_dir(0).join("modules/db/conf/userconfig.xml");
+    let text = fs::read_to_string(&installed).expect("reads");
+    let text = text.replace("async=\"none\"", "async=\"second\"");
+    fs::write(installed, text).expect("writes");
+    site.does(0, "module config -m db --local");
+    let signature = site.status(0, "db").signature;
+    site.does(0, "start -m db");
+    fs::create_dir(site.cluster.state_dir(1).join("resume")).expect("creates");
+    fs::write(site.cluster.state_dir(1).join("resume/db"), "").expect("writes");
+    site.whole("db");
+    assert_eq!(site.status(1, "db").signature, signature);
+}
+
+#[test]
 #[ignore = "soak: waits for 30 s, and an ordinary test restarts the daemon of the change"]
 fn the_application_returns_although_the_server_that_changed_its_settings_has_lost_power() {
     need::root();

@@ -150,7 +150,10 @@ impl Change<'_> {
         let report = self.stop_and_distribute(&stopped, distribution).await;
         // Start the module even if the change was refused. It then runs with its previous settings.
         let not_started = self.give(ModuleCommand::Start, &stopped).await;
-        stopped.retain(|node| !not_started.contains_key(node));
+        // A node that has missed the change keeps its note too, so that it fetches the settings.
+        let missed = report.iter().flat_map(|report| &report.left_behind);
+        let missed = Vec::from_iter(missed.map(|objection| &objection.node));
+        stopped.retain(|node| !not_started.contains_key(node) && !missed.contains(&node));
         claims.note_start(&stopped, StartDuty::Done).await;
         let DistributionReport { configured, left_behind } = report?;
         let scripts = (configured.iter())

@@ -2,8 +2,10 @@
 //! a node with other settings cannot become secondary.
 //!
 //! The primary's settings count as newer only if they have replaced this node's. Settings that an
-//! administrator has prepared on the secondary first are therefore kept. Settings that an
-//! interrupted change has left only on this node are replaced.
+//! administrator has prepared on the secondary first are therefore kept.
+//!
+//! An interrupted change may have reached only one node. If that node waits beside a primary, it
+//! goes back to the primary's settings. If both nodes wait, the other node completes the change.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -31,6 +33,13 @@ const RETRY_PERIOD: Duration = Duration::from_mins(1);
 /// With the default timeouts, this covers a stop script and its forced retry.
 const STOP_LIMIT: Duration = Duration::from_mins(11);
 
+/// Which settings of its peer a node takes.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum WantedSettings {
+    Newer,
+    Any,
+}
+
 pub(crate) async fn fetch_newer_settings(console: Arc<Console>) {
     let (mut tried, caller) = (BTreeMap::new(), Caller("havre".to_owned()));
     loop {
@@ -39,25 +48,37 @@ pub(crate) async fn fetch_newer_settings(console: Arc<Console>) {
         let cluster_status = console.cluster_status();
         for name in cluster_status.modules.iter().map(|it| &it.name) {
             let Some(own) = cluster_status.status(console.own_name(), name) else { continue };
-            let primary =
-                own.peers.first().and_then(|peer| cluster_status.status(&peer.name, name));
-            let Some(primary) = primary.filter(|it| is_kept_apart(own, it)) else { continue };
-            let attempt = (name.clone(), own.signature, primary.signature);
+            let peer = own.peers.first().and_then(|peer| cluster_status.status(&peer.name, name));
+            let Some(peer) = peer else { continue };
+            let was_interrupted = resumption::was_interrupted(&console, name);
+            let wanted = match (is_kept_apart(own, peer), was_interrupted) {
+                (true, true) => WantedSettings::Any,
+                (true, false) => WantedSettings::Newer,
+                (false, true) if [own, peer].into_iter().all(waits_for_settings) => {
+                    WantedSettings::Newer
+                }
+                _ => continue,
+            };
+            let attempt = (name.clone(), own.signature, peer.signature, wanted);
             if tried.contains_key(&attempt) {
                 continue;
             }
-            if let Err(error) = fetch(&console, &caller, own, primary.signature).await {
-                tracing::error!(module = name, %error, "cannot take over the primary's settings");
+            if let Err(error) = fetch(&console, &caller, own, peer.signature, wanted).await {
+                tracing::error!(module = name, %error, "cannot take over the peer's settings");
             }
             tried.insert(attempt, Instant::now());
         }
     }
 }
 
+fn waits_for_settings(status: &ModuleStatus) -> bool {
+    matches!(status.wait, Some(WaitReason::ConfigurationDiffers { .. }))
+}
+
 /// A witness that was disabled as a last resort must not become disabled on both nodes.
 fn is_kept_apart(own: &ModuleStatus, primary: &ModuleStatus) -> bool {
     let arbiter = |status: &ModuleStatus| status.safeguards.as_ref().map(|it| it.arbiter);
-    matches!(own.wait, Some(WaitReason::ConfigurationDiffers { .. }))
+    waits_for_settings(own)
         && (primary.state, primary.phase) == (State::Alone, Phase::Ready)
         && arbiter(own) == arbiter(primary)
 }
@@ -76,17 +97,18 @@ async fn fetch(
     caller: &Caller,
     own: &ModuleStatus,
     signature: u64,
+    wanted: WantedSettings,
 ) -> Result<()> {
-    let (module, primary) = (&own.name, &own.peers[0].name);
-    let nodes = [console.own_name(), primary]
+    let (module, peer) = (&own.name, &own.peers[0].name);
+    let nodes = [console.own_name(), peer]
         .map(|node| (node.to_owned(), console.client(node).on_behalf(&caller.0)));
     let (here, there) = (offered_by(&nodes[0].1).await?, offered_by(&nodes[1].1).await?);
     let history = |offered: &OfferedModules, active| {
         let earlier = offered.modules.iter().filter(|it| it.name == *module);
         Vec::from_iter([active].into_iter().chain(earlier.flat_map(|it| it.earlier.clone())))
     };
-    let is_due = is_newer(&history(&there, signature), &history(&here, own.signature))
-        || resumption::was_interrupted(console, module);
+    let is_due = wanted == WantedSettings::Any
+        || is_newer(&history(&there, signature), &history(&here, own.signature));
     if here.layout != there.layout || !is_due {
         return Ok(());
     }
@@ -105,7 +127,7 @@ async fn fetch(
     let done = work.await;
     claims.release().await;
     done.inspect(|()| {
-        console.note(caller, &format!("take the settings of {primary} -m {module}"), "accepted")
+        console.note(caller, &format!("take the settings of {peer} -m {module}"), "accepted")
     })
 }
 
