@@ -7,14 +7,14 @@
 use std::{net::TcpListener, os::unix::fs::PermissionsExt as _, thread, time::Duration};
 
 use havre_core::status::State;
-use havre_lab::machines::cluster::{ClusterSpec, ModuleSpec};
+use havre_lab::machines::cluster::ModuleSpec;
 use havre_runtime::{
     api::client::AdminClient,
     network::cluster::{self, ClusterMembership, authority::ClusterCa, bundle::Bundle},
 };
 
 use crate::{
-    fault_support::{mirror, two_nodes},
+    fault_support::{mirror, two_nodes, with_witness},
     need,
     site::{OperatedCluster, until},
     support::program,
@@ -274,19 +274,7 @@ fn members_that_do_not_trust_each_other_say_why_and_what_to_do() {
 fn a_renewal_of_the_keys_needs_no_restart_and_leaves_the_mirror_protected() {
     need::root();
     need::programs(&["script", "nft"]);
-    let mut site = OperatedCluster::build(|place| {
-        let own = place.join("data");
-        let mut module = mirror(&own, &[]);
-        module.userconfig = module.userconfig.replace("quorum=\"none\"", "quorum=\"lease\"");
-        ClusterSpec { witness: true, ..two_nodes(&own, vec![module]) }
-    });
-    site.cluster.start(2).expect("the witness starts");
-    site.start(0);
-    site.start(1);
-    site.commands(0, "prim -m db");
-    site.commands(1, "second -m db");
-    assert_eq!(site.whole("db"), 0);
-
+    let mut site = witnessed_mirror();
     let old = membership(&site, 1);
     assert!(claim(&site, 1, "anna", "take"));
     site.does(0, &format!("cluster renew --keys --out {}", site.path("").display()));
@@ -356,6 +344,30 @@ fn the_end_of_a_renewal_locks_out_a_running_node_only_if_the_keys_are_new() {
     site.says(0, "-H node2 state", &["not a member of this cluster"]);
     join_renewal(&site, 1, "node2");
     site.commands(0, "-H node2 state");
+}
+
+#[test]
+#[ignore = "soak: waits for 15 s, and an ordinary test locks out a node"]
+fn a_renewal_that_locks_out_the_witness_ends_only_when_the_verdict_shows_it() {
+    need::root();
+    let site = witnessed_mirror();
+    site.says(0, "state -v", &["is protected"]);
+    site.does(0, &format!("cluster renew --keys --out {}", site.path("").display()));
+    join_renewal(&site, 1, "node2");
+    assert!(site.does(1, "cluster renew --finish").contains("although still running: witness"));
+    let verdict = site.havre(1, "state -v").text;
+    assert!(verdict.contains("The witness is not responding"), "{verdict}");
+}
+
+fn witnessed_mirror() -> OperatedCluster {
+    let mut site = OperatedCluster::build(|place| with_witness(&place.join("data"), &[]));
+    site.cluster.start(2).expect("the witness starts");
+    site.start(0);
+    site.start(1);
+    site.commands(0, "prim -m db");
+    site.commands(1, "second -m db");
+    assert_eq!(site.whole("db"), 0);
+    site
 }
 
 fn join_renewal(site: &OperatedCluster, member: usize, name: &str) {

@@ -7,6 +7,7 @@ use std::{
 };
 
 use anyhow::{Result, ensure};
+use havre_core::ids::NodeId;
 use havre_runtime::{
     api::{
         client::{AdminClient, ClientError},
@@ -23,6 +24,10 @@ use crate::dialogue::Dialogue;
 
 /// A member that has just joined gets this long to notice its new bundle.
 const JOIN_LIMIT: Duration = Duration::from_secs(4);
+/// The daemon needs up to 13 s to notice that the witness no longer replies.
+const NOTICE_LIMIT: Duration = Duration::from_secs(20);
+/// The verdict follows the status of the nodes within this time.
+const VERDICT_DELAY: Duration = Duration::from_secs(2);
 const JOIN_POLL: Duration = Duration::from_millis(250);
 
 /// The step that follows `havre cluster join` if the bundle comes from a renewal.
@@ -56,10 +61,15 @@ pub(super) fn renew(dir: &Path, out: &Path, keys: bool) -> Result<()> {
 }
 
 pub(super) fn finish(dir: &Path) -> Result<()> {
-    let locked_out = match ClusterMembership::load(dir) {
-        Ok(own) if own.changes() => consider_members(dir, &own)?,
-        _ => String::new(),
-    };
+    let (mut locked_out, mut loses_witness) = (String::new(), false);
+    if let Ok(own) = ClusterMembership::load(dir)
+        && own.changes()
+    {
+        let progress = crate::block_on(progress(dir))?;
+        let witness = own.config().name_of(NodeId::WITNESS);
+        loses_witness = progress.not_joined.iter().any(|name| name == witness);
+        locked_out = consider_members(&own, progress)?;
+    }
     let of_witness = disk::finish_change(dir)?;
     let changed = match ClusterMembership::finish_change(dir) {
         // This machine is only a witness, so it has no membership as a node.
@@ -71,13 +81,30 @@ pub(super) fn finish(dir: &Path) -> Result<()> {
     } else {
         "no change of keys or certificates is under way here"
     };
-    print(&format!("{outcome}\n{locked_out}"))
+    print(&format!("{outcome}\n{locked_out}"))?;
+    if loses_witness {
+        print("waiting until the verdict shows that the witness is missing\n")?;
+        crate::block_on(await_lost_witness(dir))?;
+    }
+    Ok(())
+}
+
+/// Waits, so that a script that checks the verdict next is not told that failover is possible.
+async fn await_lost_witness(dir: &Path) -> Result<()> {
+    let (client, begun) = (AdminClient::of(dir), Instant::now());
+    while begun.elapsed() < NOTICE_LIMIT
+        && !client.status().await.is_ok_and(|it| it.node.witness != Some(true))
+    {
+        tokio::time::sleep(JOIN_POLL).await;
+    }
+    tokio::time::sleep(VERDICT_DELAY).await;
+    Ok(())
 }
 
 /// Fails if finishing would lock out a running member by mistake. Returns what to say about the
 /// members that are locked out on purpose.
-fn consider_members(dir: &Path, own: &ClusterMembership) -> Result<String> {
-    let RenewalProgress { not_joined, unchecked } = crate::block_on(progress(dir))?;
+fn consider_members(own: &ClusterMembership, progress: RenewalProgress) -> Result<String> {
+    let RenewalProgress { not_joined, unchecked } = progress;
     // Only a new key is meant to exclude a machine. That machine may well be running, because it is
     // compromised, so a script must be able to lock it out without a question.
     let bundle = own.bundle();

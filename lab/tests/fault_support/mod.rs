@@ -29,3 +29,10 @@ pub(crate) fn two_nodes(own: &Path, modules: Vec<ModuleSpec>) -> ClusterSpec {
         ..ClusterSpec::default()
     }
 }
+
+/// Returns a cluster of two nodes and a witness, with the [`mirror`] of the directory `own`.
+pub(crate) fn with_witness(own: &Path, scripts: &[(&str, &str)]) -> ClusterSpec {
+    let mut module = mirror(own, scripts);
+    module.userconfig = module.userconfig.replace("quorum=\"none\"", "quorum=\"lease\"");
+    ClusterSpec { witness: true, ..two_nodes(own, vec![module]) }
+}

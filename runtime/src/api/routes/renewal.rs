@@ -12,6 +12,7 @@ use havre_core::{
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
 
 use super::{Api, RefusedRequest};
 use crate::{
@@ -28,6 +29,7 @@ const PROBED_MODULE: ModuleId = ModuleId(NO_MODULE.0 - 1);
 /// Only every third request to the witness tries the new key, and datagrams may be lost.
 const PROBES: u64 = 12;
 const PROBE_PERIOD: Duration = Duration::from_millis(80);
+const LOAD_LIMIT: Duration = Duration::from_secs(10);
 
 /// The state of a renewal of the keys or certificates, as one node sees it.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -45,7 +47,9 @@ pub(super) fn routes() -> Router<Arc<Api>> {
 async fn progress(State(api): State<Arc<Api>>) -> Result<Json<RenewalProgress>, RefusedRequest> {
     // The installed bundle counts, even if the daemon has not noticed it yet.
     let state_dir = api.state_dir.clone();
-    let own = on_a_thread(move || ClusterMembership::load(&state_dir)).await.map_err(unusable)?;
+    let own = timeout(LOAD_LIMIT, on_a_thread(move || ClusterMembership::load(&state_dir))).await;
+    let hangs = |_| RefusedRequest::new(StatusCode::SERVICE_UNAVAILABLE, "the state disk hangs");
+    let own = own.map_err(hangs)?.map_err(unusable)?;
     let mut progress = RenewalProgress::default();
     if !own.changes() {
         return Ok(Json(progress));
