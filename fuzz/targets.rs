@@ -112,7 +112,10 @@ pub(crate) fn package(bytes: &[u8]) {
 pub(crate) fn api(bytes: &[u8]) {
     use axum::{body::Body, http::Request};
     use havre_runtime::{
-        api::routes::{Api, node_routes},
+        api::{
+            owed_starts::OwedStarts,
+            routes::{Api, node_routes},
+        },
         events::report::LogHandle,
         node::agent,
         system::filter::FilterReader,
@@ -145,8 +148,19 @@ pub(crate) fn api(bytes: &[u8]) {
         let log = LogHandle::default();
         let filters = FilterReader::none();
         let (neighbours, restores, console) = Default::default();
-        let api =
-            Api { inbox, state_dir, clock, reload, log, filters, neighbours, restores, console };
+        let owed_starts = OwedStarts::load(&state_dir);
+        let api = Api {
+            inbox,
+            state_dir,
+            clock,
+            reload,
+            log,
+            filters,
+            neighbours,
+            restores,
+            owed_starts,
+            console,
+        };
         let routes = TowerToHyperService::new(node_routes(api));
         let answer = hyper::service::Service::call(&routes, request).await;
         let status = answer.expect("routes always answer").status();

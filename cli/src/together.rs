@@ -67,11 +67,15 @@ fn places_on(
             true => None,
             false => Some(meant(&client, &args.module).await?),
         };
-        let modules = client.status().await?.node.modules;
+        let snapshot = client.status().await?;
+        let stops = matches!(command, ModuleCommand::Stop | ModuleCommand::ForceStop);
+        let modules = snapshot.node.modules;
         let known = modules.iter().map(|module| module.name.clone()).collect::<Vec<_>>().join(", ");
         let is_meant = |module: &ModuleStatus| match &name {
             Some(name) => module.name == *name,
-            None => concerns(command, module),
+            None => {
+                concerns(command, module) || stops && snapshot.owed_starts.contains(&module.name)
+            }
         };
         let places: Vec<ModuleOnNode> = modules
             .into_iter()

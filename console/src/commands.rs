@@ -11,6 +11,7 @@ use futures_util::future::join_all;
 use havre_core::effect::ModuleCommand;
 use havre_runtime::{
     api::{
+        client::AdminClient,
         command::command_named,
         routes::{Caller, RefusedRequest},
         sequence,
@@ -42,10 +43,19 @@ pub(crate) async fn give(
     command: ModuleCommand,
     nodes: &[String],
 ) -> Vec<NodeCommandOutcome> {
+    give_through(&|node| console.client(node).on_behalf(&caller.0), module, command, nodes).await
+}
+
+/// Like [`give`], with the client that `client_of` returns for each node.
+pub(crate) async fn give_through(
+    client_of: &(dyn Fn(&str) -> AdminClient + Sync),
+    module: &str,
+    command: ModuleCommand,
+    nodes: &[String],
+) -> Vec<NodeCommandOutcome> {
     let (mut outcomes, mut places) = (Vec::new(), Vec::new());
     let statuses =
-        join_all(nodes.iter().map(async |node| console.client(node).module_status(module).await))
-            .await;
+        join_all(nodes.iter().map(async |node| client_of(node).module_status(module).await)).await;
     for (node, status) in nodes.iter().cloned().zip(statuses) {
         match status {
             Ok(status) => places.push((node, status)),
@@ -57,7 +67,7 @@ pub(crate) async fn give(
     let places = sequence::sorted(command, places, |(_, status)| status);
     let (count, mut halt) = (places.len(), None);
     for (at, (node, status)) in places.into_iter().enumerate() {
-        let client = console.client(&node).on_behalf(&caller.0);
+        let client = client_of(&node);
         let mut error = match &halt {
             Some(why) => Some(format!("skipped: {why}")),
             None => match sequence::command_in_turn(&client, command, &status, count).await {

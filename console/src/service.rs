@@ -33,7 +33,6 @@ pub fn start(
     states.insert(Arc::new(crate::servers::facts::MachineCache::default()));
     let claims = Arc::new(crate::settings::claim::SettingsClaims::default());
     states.insert(Arc::clone(&claims));
-    states.insert(Arc::new(crate::settings::resumption::InterruptedChanges::default()));
     states.insert(Arc::new(crate::access::AccessState::default()));
     states.insert(Arc::new(crate::alarms::AlarmState::default()));
     states.insert(Arc::new(crate::backup::BackupState::default()));

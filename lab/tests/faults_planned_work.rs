@@ -9,13 +9,12 @@ use std::{
 };
 
 use havre_core::status::{Phase, State};
-use havre_lab::machines::cluster::ClusterSpec;
 use havre_runtime::api::client::{AdminClient, ClientError};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 
 use crate::{
-    fault_support::{mirror, two_nodes},
+    fault_support::{mirror, two_nodes, with_witness},
     faults_disks::dependent_mirrors,
     need,
     site::{OperatedCluster, until},
@@ -223,7 +222,7 @@ fn a_node_gives_up_settings_that_an_interrupted_change_has_applied_only_there() 
 
 #[test]
 fn two_waiting_nodes_complete_a_change_that_has_reached_only_one_of_them() {
-    let site = short_lived_on_node2("600", "alone");
+    let mut site = short_lived_on_node2("600", "alone");
     site.does(0, "-H * stop -m db");
     (0..2).for_each(|node| site.reaches(node, "db", &[State::Stop]));
     let installed = site.cluster.state_dir(0).join("modules/db/conf/userconfig.xml");
@@ -232,23 +231,68 @@ fn two_waiting_nodes_complete_a_change_that_has_reached_only_one_of_them() {
     fs::write(installed, text).expect("writes");
     site.does(0, "module config -m db --local");
     let signature = site.status(0, "db").signature;
-    site.does(0, "start -m db");
+    site.stop(1);
     fs::create_dir(site.cluster.state_dir(1).join("resume")).expect("creates");
     fs::write(site.cluster.state_dir(1).join("resume/db"), "").expect("writes");
+    site.start(1);
+    site.says(1, "state", &["WAIT NotReady"]);
+    // The next daemon still knows that the change was interrupted.
+    site.stop(1);
+    site.start(1);
+    site.does(0, "start -m db");
     site.whole("db");
     assert_eq!(site.status(1, "db").signature, signature);
+}
+
+#[test]
+fn a_stop_overrules_the_start_that_ends_a_change_of_settings() {
+    let site = short_lived_on_node2("600", "alone");
+    let stopping = begin_endless_change(&site, 1);
+    // Node1 is still stopping, and node2 has stopped.
+    site.does(0, "stop -m db");
+    assert!(site.does(1, "stop --all").contains("stop of db"));
+    fs::remove_file(stopping).expect("it exists");
+    site.says(1, "cmdlog", &["module config -m db"]);
+    for node in [0, 1] {
+        site.says(node, "cmdlog", &["a stop was requested during the change"]);
+        assert!(!site.cluster.state_dir(node).join("resume/db").exists());
+        assert_eq!(site.status(node, "db").state, State::Stop);
+    }
+    site.does(0, "-H * start -m db");
+    site.whole("db");
+}
+
+#[test]
+fn a_node_starts_again_although_its_daemon_has_died_during_a_choice_of_data() {
+    need::root();
+    let confcheck = "#!/bin/sh\ncd \"$SAFEVAR\"\n\
+        while [ -e endless ]; do touch checking; sleep 0.1; done\n";
+    let scripts = [("confcheck", confcheck)];
+    let mut site = OperatedCluster::build(|place| with_witness(&place.join("data"), &scripts));
+    site.start(1);
+    site.commands(1, "start -m db");
+    site.says(1, "state", &["WAIT NotReady"]);
+    let state_dir = site.cluster.state_dir(1);
+    fs::write(state_dir.join("endless"), "").expect("writes");
+    let choice = site.spawn(1, "prim --without-witness -m db");
+    until(|| state_dir.join("checking").exists().then_some(()), || site.log(1, "db"));
+    assert_eq!(site.status(1, "db").state, State::Stop);
+    site.cluster.kill_daemon(1).expect("it runs");
+    fs::remove_file(state_dir.join("endless")).expect("it exists");
+    site.start(1);
+    site.says(1, "cmdlog", &["second -m db | interrupted change"]);
+    site.says(1, "state", &["WAIT NotReady"]);
+    site.ended(choice);
 }
 
 #[test]
 #[ignore = "soak: waits for 30 s, and an ordinary test restarts the daemon of the change"]
 fn the_application_returns_although_the_server_that_changed_its_settings_has_lost_power() {
     need::root();
-    let mut site = OperatedCluster::build(|place| {
-        let own = place.join("data");
-        let mut module = mirror(&own, &[("poststop", ENDLESS_STOP)]);
-        module.userconfig = module.userconfig.replace("quorum=\"none\"", "quorum=\"lease\"");
-        ClusterSpec { witness: true, ..two_nodes(&own, vec![module]) }
-    });
+    let scripts = [("poststop", ENDLESS_STOP)];
+    let mut site = OperatedCluster::build(|place| with_witness(&place.join("data"), &scripts));
+    // Node1 cannot store that it owes a start, as on a full disk.
+    fs::write(site.cluster.state_dir(0).join("resume"), "").expect("writes");
     site.cluster.start(2).expect("the witness starts");
     (0..2).for_each(|node| site.start(node));
     site.commands(0, "prim -m db");

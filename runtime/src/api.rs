@@ -4,6 +4,7 @@
 //! **Server**
 //! - [`routes`] defines the requests and their handlers.
 //! - [`configuration`] has the routes that stage and apply a module's configuration.
+//! - [`owed_starts`] remembers the modules that a change has stopped.
 //! - `local` is the local socket or pipe, and [`remote`] is the API between nodes.
 //! - [`health`] is the health check that load balancers poll.
 //! - [`port`] opens the daemon's TCP ports, and [`thread`] runs a server on its own thread.
@@ -27,6 +28,7 @@ pub mod distribution;
 pub mod health;
 pub(crate) mod local;
 mod model;
+pub mod owed_starts;
 pub mod port;
 pub mod remote;
 pub mod routes;

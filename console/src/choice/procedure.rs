@@ -1,6 +1,10 @@
 //! The commands that turn a choice of data into a running pair: the other node stops, the chosen
 //! node starts as primary, and the other node starts as secondary. If the chosen node already runs
 //! the application, it is not interrupted.
+//!
+//! If the procedure is interrupted or fails, the nodes that it has stopped start again by
+//! themselves. Until the chosen node is given `prim`, that undoes the choice. From then on, the
+//! other node starts only as secondary.
 
 use std::time::{Duration, Instant};
 
@@ -14,6 +18,7 @@ use havre_runtime::{
     api::{
         client::ClientError,
         distribution::{DistributionRefused, PackageDistribution},
+        owed_starts::StartDuty,
         routes::Caller,
     },
     packages::{ModuleFolders, archive::CONFIGURATION},
@@ -23,11 +28,7 @@ use thiserror::Error;
 use tokio::time::sleep;
 
 use super::OpenChoice;
-use crate::{
-    context::Console,
-    settings::{claim::HeldClaims, resumption::StartDuty},
-    words::Language,
-};
+use crate::{context::Console, settings::claim::HeldClaims, words::Language};
 
 /// The timeout of one step. With the default timeouts, this covers a script and its forced retry.
 const STEP_LIMIT: Duration = Duration::from_mins(11);
@@ -36,10 +37,10 @@ const STEP_LIMIT: Duration = Duration::from_mins(11);
 const BLOCKED_MAX: Duration = Duration::from_secs(15);
 const POLL: Duration = Duration::from_millis(100);
 
-/// Why a choice could not be completed. Commands that were already sent are not undone.
+/// Why a choice could not be completed.
 #[derive(Debug, Error)]
 pub(super) enum ChoiceFailure {
-    /// Another user is changing the module.
+    /// Another user is changing the module, or a node does not confirm the claim.
     #[error("{0}")]
     Unclaimed(String),
     #[error("{0}: {1}")]
@@ -144,7 +145,7 @@ impl ChosenData {
         caller: &Caller,
     ) -> Result<(), ChoiceFailure> {
         let mut claims = HeldClaims::new(console, caller, &self.module);
-        let done = Steps { chosen: self, console, caller }.claim_and_run(&mut claims).await;
+        let done = self.claim_and_run(console, caller, &mut claims).await;
         claims.release().await;
         let outcome = done.as_ref().map_or_else(ToString::to_string, |()| "accepted".to_owned());
         console.note(
@@ -153,6 +154,31 @@ impl ChosenData {
             &outcome,
         );
         done
+    }
+
+    /// Claims (locks) the module on the nodes involved, then runs the steps. If two users choose at
+    /// the same time, only one of them gets the claims. That holds even if they use the consoles of
+    /// different servers.
+    async fn claim_and_run<'a>(
+        &self,
+        console: &'a Console,
+        caller: &Caller,
+        claims: &mut HeldClaims<'a>,
+    ) -> Result<(), ChoiceFailure> {
+        let takes_part =
+            |node: &&String| **node == self.keep || **node == self.other && self.other_answers;
+        let nodes = Vec::from_iter(console.nodes().iter().filter(takes_part));
+        for node in &nodes {
+            let taken = claims.take(node).await;
+            taken.map_err(|refusal| ChoiceFailure::Unclaimed(refusal.sentence(Language::En)))?;
+        }
+        let steps = Steps { chosen: self, console, caller, claims };
+        tokio::select! {
+            done = steps.run() => done?,
+            never = claims.renew() => match never {},
+        }
+        claims.note_start(&Vec::from_iter(nodes.into_iter().cloned()), StartDuty::Done).await;
+        Ok(())
     }
 }
 
@@ -172,43 +198,25 @@ struct Steps<'a> {
     chosen: &'a ChosenData,
     console: &'a Console,
     caller: &'a Caller,
+    claims: &'a HeldClaims<'a>,
 }
 
-impl<'a> Steps<'a> {
-    /// Claims (locks) the module on the nodes involved, then runs the steps. If two users choose at
-    /// the same time, only one of them gets the claims. That holds even if they use the consoles of
-    /// different servers.
-    async fn claim_and_run(&self, claims: &mut HeldClaims<'a>) -> Result<(), ChoiceFailure> {
-        let ChosenData { keep, other, other_answers, .. } = self.chosen;
-        let takes_part = |node: &&String| *node == keep || *node == other && *other_answers;
-        for node in self.console.nodes().iter().filter(takes_part) {
-            let taken = claims.take(node).await;
-            taken.map_err(|refusal| ChoiceFailure::Unclaimed(refusal.sentence(Language::En)))?;
-        }
-        // Only this choice stops a healthy pair. After any other, a plain `start` could bring back
-        // the primary that the user has rejected.
-        let is_restart = self.chosen.witness == Some(WitnessChange::Restore);
-        let restarted = if is_restart { vec![keep.clone(), other.clone()] } else { Vec::new() };
-        claims.note_start(&restarted, StartDuty::Owed).await;
-        tokio::select! {
-            done = self.run() => done?,
-            never = claims.renew() => match never {},
-        }
-        claims.note_start(&restarted, StartDuty::Done).await;
-        Ok(())
-    }
-
+impl Steps<'_> {
     async fn run(&self) -> Result<(), ChoiceFailure> {
         let chosen @ ChosenData { keep, other, .. } = self.chosen;
         if chosen.other_answers {
-            self.stop(other).await?;
+            let duty = if chosen.serves { StartDuty::OwedAsSecondary } else { StartDuty::Owed };
+            self.stop(other, duty).await?;
         } else if sees_primary(&self.status(keep).await?) {
             return Err(ChoiceFailure::OutOfReach(other.clone()));
         }
         let restores = chosen.witness == Some(WitnessChange::Restore);
         let mut outcome = Ok(());
         if chosen.witness.is_some() || !is_primary(self.status(keep).await?.state) {
-            self.stop(keep).await?;
+            // Without the witness, only `prim` looks out for a primary that is not heard.
+            let drops = chosen.witness == Some(WitnessChange::Drop);
+            self.stop(keep, if drops { StartDuty::OwedAsSecondary } else { StartDuty::Owed })
+                .await?;
             match chosen.witness {
                 // If the new settings are refused, the application restarts with its previous
                 // settings.
@@ -225,8 +233,13 @@ impl<'a> Steps<'a> {
             // The node refuses `prim` while its peer's heartbeats show a primary. They may still do
             // so after the peer's API has reported the stop, so wait until they change.
             self.until(keep, |own| !sees_primary(own)).await?;
+            // Both copies are equal if the witness is restored, so either node may then serve.
+            if chosen.other_answers && !restores {
+                self.owe(other, StartDuty::OwedAsSecondary).await?;
+            }
             self.give(keep, ModuleCommand::Prim { full_resync: false, force: chosen.force })
                 .await?;
+            self.owe(keep, StartDuty::Owed).await?;
         }
         let serves = |own: &ModuleStatus| is_primary(own.state) && own.phase == Phase::Ready;
         match self.until(keep, |own| serves(own) || has_given_way(own)).await {
@@ -255,7 +268,7 @@ impl<'a> Steps<'a> {
     async fn withdraw(&self) -> Result<(), ChoiceFailure> {
         let ChosenData { keep, other, witness, .. } = self.chosen;
         if *witness == Some(WitnessChange::Drop) {
-            self.stop(keep).await?;
+            self.stop(keep, StartDuty::OwedAsSecondary).await?;
             let restored = self.set_quorum(None, &[keep]).await;
             // Without the witness, the node must not choose its own role beside an unheard primary.
             let command = match restored {
@@ -267,15 +280,21 @@ impl<'a> Steps<'a> {
         Err(ChoiceFailure::OutOfReach(other.clone()))
     }
 
-    async fn stop(&self, node: &str) -> Result<(), ChoiceFailure> {
+    async fn owe(&self, node: &str, duty: StartDuty) -> Result<(), ChoiceFailure> {
+        let objection = self.claims.note_start(&[node.to_owned()], duty).await;
+        objection.map_or(Ok(()), |it| Err(ChoiceFailure::Unclaimed(it.to_string())))
+    }
+
+    async fn stop(&self, node: &str, duty: StartDuty) -> Result<(), ChoiceFailure> {
         if !self.status(node).await?.stays_stopped() {
+            self.owe(node, duty).await?;
             self.give(node, ModuleCommand::Stop).await?;
         }
         self.until(node, |own| own.state == State::Stop).await
     }
 
     async fn give(&self, node: &str, command: ModuleCommand) -> Result<(), ChoiceFailure> {
-        let client = self.console.client(node).on_behalf(&self.caller.0);
+        let client = self.console.client(node).on_behalf(&self.caller.0).for_change();
         let given = client.give(&self.chosen.module, command, None).await;
         given.map_err(|error| ChoiceFailure::Request(node.to_owned(), error))
     }

@@ -11,6 +11,7 @@ use havre_core::{
 use havre_runtime::{
     api::{
         distribution::{DistributionReport, PackageDistribution},
+        owed_starts::StartDuty,
         routes::Caller,
     },
     events::time::now_ms,
@@ -26,7 +27,6 @@ use super::{
     draft::{DraftEdit, SettingsDraft},
     plan::{ChangeConsent, ChangePlan},
     refusal::SettingsRefusal,
-    resumption::StartDuty,
     stored::{LastChange, SettingsVersion},
 };
 use crate::{commands, context::Console, words::Language};
@@ -146,7 +146,9 @@ impl Change<'_> {
         if !stopped.is_empty() {
             distribution.check().await.map_err(|refused| SettingsRefusal::Objections(refused.0))?;
         }
-        claims.note_start(&stopped, StartDuty::Owed).await;
+        if let Some(objection) = claims.note_start(&stopped, StartDuty::Owed).await {
+            return Err(SettingsRefusal::Objections(vec![objection]));
+        }
         let report = self.stop_and_distribute(&stopped, distribution).await;
         // Start the module even if the change was refused. It then runs with its previous settings.
         let not_started = self.give(ModuleCommand::Start, &stopped).await;
@@ -188,8 +190,8 @@ impl Change<'_> {
         if nodes.is_empty() {
             return BTreeMap::new();
         }
-        let all =
-            commands::give(self.console, self.caller, &self.plan.module, command, nodes).await;
+        let client = |node: &str| self.console.client(node).on_behalf(&self.caller.0).for_change();
+        let all = commands::give_through(&client, &self.plan.module, command, nodes).await;
         let refusals = all.into_iter().filter_map(|one| Some((one.node, one.error?)));
         refusals.map(|(node, error)| (node.clone(), format!("{node}: {error}"))).collect()
     }

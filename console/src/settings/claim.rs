@@ -21,6 +21,7 @@ use havre_runtime::{
     api::{
         client::ClientError,
         distribution::NodeObjection,
+        owed_starts::StartDuty,
         routes::{Caller, RefusedRequest},
     },
     network::cluster::random,
@@ -32,7 +33,6 @@ use tokio::time::{sleep, timeout};
 
 use super::{
     refusal::SettingsRefusal,
-    resumption::{self, StartDuty},
     stored::{SettingsVersion, StoredSettings, on_disk},
 };
 use crate::{
@@ -121,10 +121,11 @@ async fn answer(
 ) -> Result<Json<ClaimAnswer>, RefusedRequest> {
     let answer = console.state::<SettingsClaims>().decide(&module, &request, Instant::now());
     if let (ClaimAnswer::Granted(_), Some(duty)) = (&answer, request.start) {
-        resumption::note(&console, &module, duty).await;
+        console.api.owed_starts.note(&module, duty).await;
     }
     Ok(Json(match answer {
         ClaimAnswer::Granted(_) if request.step == ClaimStep::Take => {
+            console.api.owed_starts.forget_stop(&module);
             ClaimAnswer::Granted(prepare(&console, &module).await?)
         }
         answer => answer,
@@ -204,9 +205,20 @@ impl<'a> HeldClaims<'a> {
     }
 
     /// Tells the nodes whether they are to start the module themselves when the claim has ended.
-    pub(crate) async fn note_start(&self, nodes: &[String], duty: StartDuty) {
-        let tell = async |node: &String| self.ask(node, ClaimStep::Renew, Some(duty)).await;
-        join_all(nodes.iter().map(|node| timeout(RENEWAL, tell(node)))).await;
+    /// Returns a node that has not confirmed it, unless its release has no claims.
+    pub(crate) async fn note_start(
+        &self,
+        nodes: &[String],
+        duty: StartDuty,
+    ) -> Option<NodeObjection> {
+        let tell = async |node: &String| {
+            let reply = timeout(RENEWAL, self.ask(node, ClaimStep::Renew, Some(duty))).await;
+            match reply.unwrap_or(Err(ClientError::Silent)) {
+                Ok(_) | Err(ClientError::UnknownRoute) => None,
+                Err(error) => Some(NodeObjection { node: node.clone(), cause: error.into() }),
+            }
+        };
+        join_all(nodes.iter().map(tell)).await.into_iter().flatten().next()
     }
 
     pub(crate) async fn release(self) {

@@ -90,6 +90,8 @@ pub struct AdminClient {
     node: Option<String>,
     /// The user to whom the command log attributes the requests. If `None`, that user is root.
     person: Option<String>,
+    /// Whether the commands are steps of a change. See [`owed_starts`](super::owed_starts).
+    is_change: bool,
 }
 
 impl AdminClient {
@@ -100,6 +102,7 @@ impl AdminClient {
             socket: local::socket(state_dir),
             node: None,
             person: None,
+            is_change: false,
         }
     }
 
@@ -113,6 +116,13 @@ impl AdminClient {
     #[must_use]
     pub fn on_behalf(self, person: &str) -> Self {
         Self { person: Some(person.to_owned()), ..self }
+    }
+
+    /// Returns a client whose commands are steps of a change, which an administrator's `stop`
+    /// overrules.
+    #[must_use]
+    pub fn for_change(self) -> Self {
+        Self { is_change: true, ..self }
     }
 
     /// Sends a GET request to `path` and parses the JSON reply.
@@ -171,7 +181,8 @@ impl AdminClient {
         by: Option<&str>,
     ) -> Result<(), ClientError> {
         let (word, (full, force), by) = (word_of(command), flags_of(command), named("&by=", by));
-        let path = format!("/api/v1/modules/{module}/{word}?full={full}&force={force}{by}");
+        let change = if self.is_change { "&change=true" } else { "" };
+        let path = format!("/api/v1/modules/{module}/{word}?full={full}&force={force}{by}{change}");
         self.request(Method::POST, &path).await.map(drop)
     }
 

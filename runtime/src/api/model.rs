@@ -43,6 +43,10 @@ pub struct NodeSnapshot {
     /// have not run on those data yet.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unfinished_restores: Vec<String>,
+    /// The modules that a change has stopped on this node, and that start again unless they are
+    /// given `stop`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub owed_starts: Vec<String>,
 }
 
 impl NodeSnapshot {
@@ -64,9 +68,19 @@ impl NodeSnapshot {
             Some((module.name.clone(), text))
         };
         let waits = node.modules.iter().filter_map(words).collect();
-        let (filters, paused_resyncs, bandwidth, restores, unfinished_restores) =
+        let (filters, paused_resyncs, bandwidth, restores, unfinished_restores, owed_starts) =
             Default::default();
-        Self { now, node, waits, filters, paused_resyncs, bandwidth, restores, unfinished_restores }
+        Self {
+            now,
+            node,
+            waits,
+            filters,
+            paused_resyncs,
+            bandwidth,
+            restores,
+            unfinished_restores,
+            owed_starts,
+        }
     }
 
     /// Returns the state of the restore that keeps this node from serving module `name`.

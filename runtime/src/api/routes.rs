@@ -3,7 +3,7 @@
 //! | request | reply |
 //! |---|---|
 //! | `GET /api/v1/status` | [`NodeSnapshot`] |
-//! | `POST /api/v1/modules/NAME/COMMAND?full=&force=&by=` | 202, or 409 with an [`ErrorReply`] |
+//! | `POST /api/v1/modules/NAME/COMMAND?full=&force=&by=&change=` | 202, or 409: [`ErrorReply`] |
 //! | `POST /api/v1/modules/NAME/resource`, `switch`, `class`, `loop` | see [`checks`] |
 //! | `/api/v1/modules/NAME/quarantine`, and below it | see [`quarantine`] |
 //! | `/api/v1/modules/NAME/verification` | see [`verification`] |
@@ -25,6 +25,7 @@
 //! ([`super::remote`]), so a request is forwarded at most once.
 
 pub mod checks;
+mod commands;
 mod frozen;
 mod promotion;
 pub mod quarantine;
@@ -61,10 +62,10 @@ use tokio::{
 };
 use tracing::warn;
 
+pub use self::commands::CommandQuery;
 use super::{
-    ErrorReply, ExplainReply, LogReply, NodeDescription, NodeNames, NodeSnapshot,
-    command::command_named,
-    configuration,
+    ErrorReply, ExplainReply, LogReply, NodeDescription, NodeNames, NodeSnapshot, configuration,
+    owed_starts::OwedStarts,
     remote::{RemoteError, RemoteNodes},
 };
 use crate::{
@@ -135,6 +136,7 @@ pub struct Api {
     /// The client for the other nodes. It is `None` if the daemon runs with `--admin-port off`.
     pub neighbours: Option<Arc<RemoteNodes>>,
     pub restores: Arc<KnownRestores>,
+    pub owed_starts: Arc<OwedStarts>,
     /// The routes that the console adds.
     pub console: Router,
 }
@@ -202,7 +204,7 @@ pub fn node_routes(api: Api) -> Router {
         .route("/api/v1/status", get(status))
         .route("/api/v1/modules/{name}/log", get(module_log).post(print))
         .route("/api/v1/modules/{name}/explain", get(explain))
-        .route("/api/v1/modules/{name}/{order}", post(command))
+        .route("/api/v1/modules/{name}/{order}", post(commands::command))
         .route("/api/v1/log", get(node_log))
         .route("/api/v1/commands", get(command_log))
         .route("/api/v1/about", get(async || Json(NodeDescription::own())))
@@ -260,7 +262,8 @@ async fn status(State(api): State<Arc<Api>>) -> Result<Json<NodeSnapshot>, Refus
     let (bandwidth, now) = (used.collect(), (api.clock)());
     let mut snapshot = NodeSnapshot::of(now, node);
     api.restores.correct(&api.state_dir, &mut snapshot);
-    Ok(Json(NodeSnapshot { filters, paused_resyncs, bandwidth, ..snapshot }))
+    let owed_starts = api.owed_starts.names();
+    Ok(Json(NodeSnapshot { filters, paused_resyncs, bandwidth, owed_starts, ..snapshot }))
 }
 
 /// Reads the counters of the farms' packet filters. If a farm's counters cannot be read, logs a
@@ -304,31 +307,6 @@ async fn module_named(api: &Api, name: &str) -> Result<ModuleId, RefusedRequest>
     Err(RefusedRequest::not_found(RefusalCode::UnknownModule, text))
 }
 
-#[derive(Debug, Deserialize, JsonSchema)]
-pub struct CommandQuery {
-    #[serde(default)]
-    full: bool,
-    #[serde(default)]
-    force: bool,
-    /// The checker that issues the command. It is absent if an administrator issues the command.
-    by: Option<String>,
-}
-
-async fn command(
-    State(api): State<Arc<Api>>,
-    Segments((name, command)): Segments<(String, String)>,
-    Query(query): Query<CommandQuery>,
-    Extension(caller): Extension<Caller>,
-) -> Result<StatusCode, RefusedRequest> {
-    let by = query.by.as_deref().map(checks::checked).transpose()?;
-    let done = give_command(&api, &name, &command, &query).await;
-    let flags = [(query.full, " --fullsync"), (query.force, " --force")];
-    let flags: String = flags.iter().filter(|(on, _)| *on).map(|(_, word)| *word).collect();
-    let by = by.map_or(String::new(), |by| format!(" -i {by}"));
-    note_command(&api, &caller, &format!("{command} -m {name}{flags}{by}"), done.as_ref().err());
-    done
-}
-
 /// Writes a command and its outcome to the command log.
 fn note_command(api: &Api, caller: &Caller, command: &str, refused: Option<&RefusedRequest>) {
     caller.note(
@@ -336,27 +314,6 @@ fn note_command(api: &Api, caller: &Caller, command: &str, refused: Option<&Refu
         command,
         refused.map_or("accepted", |refused| refused.refusal.text.as_str()),
     );
-}
-
-async fn give_command(
-    api: &Api,
-    name: &str,
-    module_command: &str,
-    query: &CommandQuery,
-) -> Result<StatusCode, RefusedRequest> {
-    let module = module_named(api, name).await?;
-    let Some(module_command) = command_named(module_command, query.full, query.force) else {
-        let text = format!("\"{module_command}\" is not an order"); // Stored name.
-        return Err(RefusedRequest::not_found(RefusalCode::UnknownCommand, text));
-    };
-    if let Some(text) = promotion::objection(api, name, module_command).await {
-        return Err(RefusedRequest::new(StatusCode::CONFLICT, text));
-    }
-    let command = match &query.by {
-        Some(by) => Command::ModuleBy { module, command: module_command, detector: by.clone() },
-        None => Command::Module { module, command: module_command },
-    };
-    give(api, command).await
 }
 
 /// Sends a command that the node can only accept or refuse, and that returns no data.

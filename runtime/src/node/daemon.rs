@@ -240,6 +240,7 @@ async fn serve<P: Platform>(platform: &P, state_dir: &Path, ports: Ports) -> Res
         filters: live.os.filters(),
         neighbours,
         restores: Default::default(),
+        owed_starts: crate::api::owed_starts::OwedStarts::load(state_dir),
         console: Router::new(),
     };
     let (request, requests) = mpsc::unbounded_channel();

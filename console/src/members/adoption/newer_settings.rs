@@ -15,17 +15,13 @@ use havre_core::{
     status::{ModuleStatus, Phase, State, WaitReason},
 };
 use havre_runtime::{
-    api::{distribution::PackageDistribution, routes::Caller},
+    api::{distribution::PackageDistribution, owed_starts::OwedStart, routes::Caller},
     packages::KEPT,
 };
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{LIST, OfferedModules, offered_by};
-use crate::{
-    context::Console,
-    settings::{claim::HeldClaims, resumption},
-    words::Language,
-};
+use crate::{context::Console, settings::claim::HeldClaims, words::Language};
 
 const CHECK_PERIOD: Duration = Duration::from_secs(3);
 /// The pause after an attempt, which may have run the module's `confcheck` on both nodes.
@@ -50,7 +46,7 @@ pub(crate) async fn fetch_newer_settings(console: Arc<Console>) {
             let Some(own) = cluster_status.status(console.own_name(), name) else { continue };
             let peer = own.peers.first().and_then(|peer| cluster_status.status(&peer.name, name));
             let Some(peer) = peer else { continue };
-            let was_interrupted = resumption::was_interrupted(&console, name);
+            let was_interrupted = console.api.owed_starts.of(name) == Some(OwedStart::Begun);
             let wanted = match (is_kept_apart(own, peer), was_interrupted) {
                 (true, true) => WantedSettings::Any,
                 (true, false) => WantedSettings::Newer,
@@ -101,7 +97,7 @@ async fn fetch(
 ) -> Result<()> {
     let (module, peer) = (&own.name, &own.peers[0].name);
     let nodes = [console.own_name(), peer]
-        .map(|node| (node.to_owned(), console.client(node).on_behalf(&caller.0)));
+        .map(|node| (node.to_owned(), console.client(node).on_behalf(&caller.0).for_change()));
     let (here, there) = (offered_by(&nodes[0].1).await?, offered_by(&nodes[1].1).await?);
     let history = |offered: &OfferedModules, active| {
         let earlier = offered.modules.iter().filter(|it| it.name == *module);

@@ -111,8 +111,19 @@ fn with_api(test: impl AsyncFnOnce(AdminClient, &Path)) {
         let log = reporter.handle();
         let filters = FilterReader::new(|_| Ok(vec![filter()]));
         let (neighbours, restores, console) = Default::default();
-        let api =
-            Api { inbox, state_dir, clock, reload, log, filters, neighbours, restores, console };
+        let owed_starts = OwedStarts::load(&state_dir);
+        let api = Api {
+            inbox,
+            state_dir,
+            clock,
+            reload,
+            log,
+            filters,
+            neighbours,
+            restores,
+            owed_starts,
+            console,
+        };
         let listener = local::listen(&local::socket(dir.path())).expect("listens");
         let serving = tokio::spawn(async move { axum::serve(listener, routes(api)).await });
         let os = Rc::new(crate::node::agent::testing::IdleOs);
