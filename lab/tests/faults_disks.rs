@@ -9,7 +9,7 @@ use std::{
 };
 
 use havre_core::{effect::ModuleCommand, status::State};
-use havre_lab::machines::disks::Disks;
+use havre_lab::machines::{disks::Disks, pair::LaboratoryPair};
 
 use crate::{
     fault_support::{mirror, two_nodes},
@@ -38,6 +38,31 @@ fn the_former_primary_takes_over_if_the_start_breaks_the_only_disk_of_the_new_on
     pair.command(0, ModuleCommand::Swap).expect("it is accepted");
     wait_for("the start on the other node", || !armed.exists());
     pair.wait_for(0, State::Alone, LIMIT).expect("the first node runs the application again");
+}
+
+/// The page for a choice of data takes these times from the log.
+#[test]
+fn a_node_remembers_after_a_power_cut_when_it_began_to_run_alone() {
+    need::disks();
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let mut pair = pair_with(directory.path(), Disks::Two, "start_prim", "exit 0");
+    pair.start_all().expect("the pair starts");
+    pair.cluster.power_off(0).expect("it is on");
+    pair.wait_for(1, State::Alone, LIMIT).expect("it takes over");
+    let log = |pair: &LaboratoryPair| pair.cluster.havre(1, &["log", "-A"]).unwrap_or_default();
+    let alone = |log: String| {
+        log.lines().find(|it| it.contains("Local state ALONE Ready")).map(String::from)
+    };
+    wait_for("the entry", || alone(log(&pair)).is_some());
+    let entry = alone(log(&pair));
+    // One thread writes all logs, so this later entry shows that the sync has returned.
+    pair.cluster.havre(1, &["printe", "later"]).expect("it is logged");
+    wait_for("the later entry", || log(&pair).contains("| later"));
+
+    pair.cluster.power_off(1).expect("it is on");
+    pair.cluster.revive(1).expect("it returns");
+    wait_for("the log", || !log(&pair).is_empty());
+    assert_eq!(alone(log(&pair)), entry);
 }
 
 #[test]

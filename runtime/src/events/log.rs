@@ -5,10 +5,11 @@
 //! the text that scripts and users wrote. The files are separate so that a verbose application
 //! cannot push the record of a failover out of the log. Readers see both files merged by time.
 //!
-//! Each entry is written with a single call and is not synced, because the log is only informative
-//! and no decision depends on it. A full file is rotated to `NAME.jsonl.1`, which replaces the
-//! previous rotated file. If another process moves, removes or empties a file, the next entry
-//! starts a new one.
+//! Each entry is written with a single call. The file is synced only when a module has reached a
+//! stable state, because an operator who chooses between two copies after a power cut must know
+//! when each node ran alone. A full file is rotated to `NAME.jsonl.1`, which replaces the previous
+//! rotated file. If another process moves, removes or empties a file, the next entry starts a new
+//! one.
 
 use std::{
     collections::BTreeMap,
@@ -18,7 +19,10 @@ use std::{
     time::SystemTime,
 };
 
-use havre_core::event::{Event, EventLevel};
+use havre_core::{
+    event::{Event, EventKind, EventLevel},
+    status::Phase,
+};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -199,7 +203,12 @@ impl LogWriter {
             self.files.insert(log.clone(), (file, own));
         }
         let (file, _) = self.files.get_mut(&log).expect("opened above");
-        file.write_all(&line).inspect_err(|_| drop(self.files.remove(&log)))
+        let is_stable = entry.event.as_ref().is_some_and(
+            |it| matches!(it.kind, EventKind::StateChanged { to, .. } if to.1 != Phase::Transient),
+        );
+        let written = file.write_all(&line);
+        let stored = written.and_then(|()| if is_stable { file.sync_data() } else { Ok(()) });
+        stored.inspect_err(|_| drop(self.files.remove(&log)))
     }
 }
 
