@@ -191,7 +191,7 @@ fn a_node_starts_again_although_its_daemon_has_died_during_a_change_of_settings(
     site.cluster.kill_daemon(1).expect("it runs");
     fs::remove_file(stopping).expect("it exists");
     site.start(1);
-    site.says(1, "cmdlog", &["interrupted change of settings", "start"]);
+    site.says(1, "cmdlog", &["interrupted change", "start"]);
     assert_ne!(site.status(1, "db").state, State::Stop);
 }
 
@@ -280,7 +280,7 @@ fn a_node_starts_again_although_its_daemon_has_died_during_a_choice_of_data() {
     site.cluster.kill_daemon(1).expect("it runs");
     fs::remove_file(state_dir.join("endless")).expect("it exists");
     site.start(1);
-    site.says(1, "cmdlog", &["second -m db | interrupted change"]);
+    site.says(1, "cmdlog", &["start -m db | interrupted change"]);
     site.says(1, "state", &["WAIT NotReady"]);
     site.ended(choice);
 }
@@ -302,7 +302,7 @@ fn the_application_returns_although_the_server_that_changed_its_settings_has_los
     site.cluster.power_off(1).expect("loses power");
     fs::remove_file(stopping).expect("it exists");
     site.reaches(0, "db", &[State::Stop]);
-    site.says(0, "cmdlog", &["interrupted change of settings"]);
+    site.says(0, "cmdlog", &["interrupted change"]);
     site.reaches(0, "db", &[State::Alone]);
 }
 

@@ -6,7 +6,10 @@
 
 use std::{sync::Arc, time::Duration};
 
-use havre_core::status::{ModuleStatus, Phase, State};
+use havre_core::{
+    effect::ModuleCommand,
+    status::{Arbiter, ModuleStatus, Phase, State},
+};
 use havre_runtime::api::owed_starts::{OwedStart, StartDuty};
 use tracing::debug;
 
@@ -15,7 +18,7 @@ use crate::context::Console;
 
 const PERIOD: Duration = Duration::from_secs(2);
 /// The name under which the start appears in the command log.
-const CALLER: &str = "interrupted change of settings";
+const CALLER: &str = "interrupted change";
 
 pub(crate) async fn keep(console: Arc<Console>) {
     loop {
@@ -39,6 +42,12 @@ async fn resume(console: &Console, status: &ModuleStatus) {
         // A stop that is still under way must not count as a running module.
         (_, Phase::Transient, _) => {}
         (State::Stop, _, Some(OwedStart::Due(command))) => {
+            // The witness knows whether a choice has taken effect, and `second` would wait for a
+            // peer that may never return.
+            let has_witness =
+                status.safeguards.as_ref().is_some_and(|it| it.arbiter == Arbiter::Witness);
+            let is_alone = status.peers.iter().all(|peer| !peer.alive);
+            let command = if has_witness && is_alone { ModuleCommand::Start } else { command };
             // `second` is refused while the peer is stopped, and must not flood the command log.
             if status.commands.iter().any(|it| it.command == command && it.refusal.is_some()) {
                 return;
