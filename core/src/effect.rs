@@ -143,6 +143,10 @@ pub struct ModuleRecord {
     pub takeover_failure: TakeoverFailure,
     #[serde(default)]
     pub unfinished: UnfinishedWork,
+    /// Whether the administrator's latest command was a stop. `started` stays set until that stop
+    /// has ended, because the next daemon must clean up after a stop that was interrupted.
+    #[serde(default)]
+    pub is_stop_requested: bool,
 }
 
 /// The work that a node must still do, even after a restart.
@@ -203,7 +207,14 @@ impl ModuleRecord {
                 has_damaged_data: false,
             },
             unfinished: UnfinishedWork { stop: false, failback: false, other_witness: None },
+            is_stop_requested: false,
         }
+    }
+
+    /// Returns whether the next daemon is to continue the module. A module with a pending failback
+    /// starts only to finish that failback.
+    pub const fn shall_continue(&self) -> bool {
+        self.started && (!self.is_stop_requested || self.unfinished.failback)
     }
 }
 

@@ -139,7 +139,7 @@ impl Node {
             let service = &self.config.modules[&id].config.service;
             let starts = match service.boot {
                 BootPolicy::On => true,
-                BootPolicy::Auto => saved_module.record.started,
+                BootPolicy::Auto => saved_module.record.shall_continue(),
                 BootPolicy::Off => false,
                 BootPolicy::Ignore => saved_module.checks.switches.boot.unwrap_or(false),
             };

@@ -6,7 +6,10 @@
 use std::collections::VecDeque;
 
 use crate::{
-    effect::{ApplicationCondition, Effect, ModuleRecord, Record, TakeoverFailure, UnfinishedWork},
+    effect::{
+        ApplicationCondition, Effect, ModuleCommand, ModuleRecord, Record, TakeoverFailure,
+        UnfinishedWork,
+    },
     generation::{CopyState, Editions, Generation, Lineage},
     ids::{Epoch, ModuleId, OpId},
     machine::Out,
@@ -80,6 +83,8 @@ pub enum RecordChange {
     /// Both editions are reset, because the peer runs an older release that does not keep editions.
     ForgetEditions,
     Application(ApplicationCondition),
+    /// A stop command was accepted (`true`), or another command has replaced it (`false`).
+    StopRequested(bool),
 }
 
 impl RecordChange {
@@ -123,7 +128,9 @@ impl RecordChange {
             Self::ForgetEditions => record.editions = Editions::default(),
             Self::Application(condition) => record.application = *condition,
             Self::PeerInSync => lineage.peer_in_sync = true,
-            Self::Started(started) => record.started = *started,
+            Self::Started(true) => (record.started, record.is_stop_requested) = (true, false),
+            Self::Started(false) => record.started = false,
+            Self::StopRequested(is_requested) => record.is_stop_requested = *is_requested,
             Self::WasPrimary(was) => record.was_primary = *was,
             Self::Epoch(epoch) => record.epoch = record.epoch.max(*epoch),
         }
@@ -168,6 +175,19 @@ impl<P: Clone> RecordWriter<P> {
 
     pub fn durable(&self) -> &ModuleRecord {
         &self.durable
+    }
+
+    /// Returns the change that keeps the record's stop request in line with an accepted command.
+    pub fn change_for(&self, command: ModuleCommand, is_stopped: bool) -> Option<RecordChange> {
+        let may_be_set = self.durable.is_stop_requested || self.pending().next().is_some();
+        match command {
+            ModuleCommand::Stop | ModuleCommand::ForceStop => {
+                Some(RecordChange::StopRequested(true))
+            }
+            ModuleCommand::Shutdown => None,
+            // The start of a stopped module withdraws the request in its first step.
+            _ => (may_be_set && !is_stopped).then_some(RecordChange::StopRequested(false)),
+        }
     }
 
     /// Returns the purpose of each change that is not durable yet.

@@ -140,8 +140,9 @@ impl<P: Clone> ProcedureRunner<P> {
         if self.noted == ApplicationCondition::StartFailed {
             self.start_failed = Some(start.file_name());
         }
-        self.noted != ApplicationCondition::Changing
-            || mutant::active(Mutant::ResumesUnfinishedScripts)
+        let is_whole = self.noted != ApplicationCondition::Changing
+            || mutant::active(Mutant::ResumesUnfinishedScripts);
+        is_whole && !self.record_writer.durable().is_stop_requested
     }
 
     /// Returns a change to the record, which tells the next daemon whether the application has
@@ -175,6 +176,8 @@ pub trait ModuleKind {
     type Action: From<Effect>;
     /// The purpose to use when a step of a procedure changes the record.
     const STEP: Self::Purpose;
+    /// The purpose of a change that tells the next daemon what to do with the application.
+    const APPLICATION: Self::Purpose;
 
     fn runner(&mut self) -> &mut ProcedureRunner<Self::Purpose>;
     fn name(&self) -> &str;
@@ -482,6 +485,10 @@ pub trait ModuleKind {
         let answer = refusal.map_or(Answer::Accepted, Answer::Refused);
         out.push(Effect::Answer { request, answer }.into());
         if accepted {
+            let is_stopped = self.shown().0 == State::Stop;
+            if let Some(change) = self.runner().record_writer.change_for(command, is_stopped) {
+                self.persist(vec![change], Self::APPLICATION, out);
+            }
             self.obey(now, command, Actor::Administrator, out);
         }
     }

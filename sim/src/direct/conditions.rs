@@ -122,7 +122,7 @@ impl DirectEngine<'_> {
         let witness = self.witness_record().zip(self.roster.id_of(host));
         let on_record =
             witness.is_some_and(|(w, id)| w.generation.is_some() && w.in_sync.contains(&id));
-        let whole = |r: ModuleRecord| r.started && r.lineage.copy == CopyState::Consistent;
+        let whole = |r: ModuleRecord| r.shall_continue() && r.lineage.copy == CopyState::Consistent;
         let node = self.machines[host.index()].node();
         let is_gone = node.is_some_and(|daemon| daemon.volume.holds_foreign_data());
         self.plan.setup.failover && on_record && !is_gone && self.record(host).is_some_and(whole)

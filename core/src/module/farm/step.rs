@@ -24,6 +24,7 @@ impl ModuleKind for FarmModule {
     type Purpose = FarmRecordPurpose;
     type Action = Effect;
     const STEP: FarmRecordPurpose = FarmRecordPurpose::Step;
+    const APPLICATION: FarmRecordPurpose = FarmRecordPurpose::Application;
 
     fn runner(&mut self) -> &mut ProcedureRunner<FarmRecordPurpose> {
         &mut self.runner

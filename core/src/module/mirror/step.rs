@@ -28,6 +28,7 @@ impl ModuleKind for Mirror {
     type Purpose = MirrorRecordPurpose;
     type Action = MirrorAction;
     const STEP: MirrorRecordPurpose = MirrorRecordPurpose::Step;
+    const APPLICATION: MirrorRecordPurpose = MirrorRecordPurpose::Application;
 
     fn runner(&mut self) -> &mut ProcedureRunner<MirrorRecordPurpose> {
         &mut self.runner

@@ -79,7 +79,7 @@ pub(super) fn left_by_earlier(
         return Ok(BTreeSet::new());
     }
     let (SavedState { modules, .. }, _) = ModuleRecords::open(state_dir)?.load()?;
-    let started = modules.into_iter().filter(|(_, record)| record.started);
+    let started = modules.into_iter().filter(|(_, record)| record.shall_continue());
     Ok(started.map(|(module, _)| module).collect())
 }
 
