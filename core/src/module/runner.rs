@@ -519,6 +519,10 @@ pub trait ModuleKind {
             self.runner().pending = Some(DeferredRequest::Command(command, by));
             return;
         }
+        // The procedure that has just ended may have done the first half of a `stopstart`.
+        let only_starts = (command, &by) == (ModuleCommand::StopStart, &Actor::Administrator)
+            && self.refusal(command) == Some(CommandRefusal::Stopped);
+        let command = if only_starts { ModuleCommand::Start } else { command };
         match self.refusal_of(command) {
             Some(text) => self.notify(EventKind::Failure(text.to_string()), out),
             None => self.obey(now, command, by, out),

@@ -168,6 +168,7 @@ impl Mirror {
             let text = "a start was requested, so the pending stop is cancelled".to_owned();
             return self.notify(EventKind::Message(text), out);
         }
+        self.leaving.take_if(|_| command == ModuleCommand::StopStart && by == Actor::Administrator);
         let starts_later = command == ModuleCommand::Start && self.is_up_for_failback();
         if let Some(failback) = self.failback.as_mut().filter(|_| starts_later || stops) {
             failback.is_start_requested = starts_later;
