@@ -7,25 +7,21 @@
 //! The lists of steps are built in [`procedure`](super::procedure). Each kind of module implements
 //! [`ModuleKind`] to carry out its own special steps and to react to the end of a procedure.
 
-use std::collections::VecDeque;
+mod state;
 
+pub use self::state::{DeferredRequest, ProcedureRunner};
 use super::{
-    record::{CommandNumbers, RecordChange, RecordWriter},
+    record::RecordChange,
     script::{self, ScriptSettings},
     sequence::{Awaited, Goal, ProcedureStep, RunningProcedure},
 };
 use crate::{
     checks::ModuleCall,
-    effect::{
-        AddressRequest, Answer, ApplicationCondition, Effect, ModuleCommand, Outcome, ScriptEnd,
-        ScriptName,
-    },
+    effect::{AddressRequest, Answer, Effect, ModuleCommand, Outcome, ScriptEnd, ScriptName},
     event::{Actor, Event, EventKind, ModuleAction},
     ids::{OpId, RequestId},
-    image::StaticText,
     machine::Out,
-    mutant::{self, Mutant},
-    status::{CommandRefusal, Phase, Refusal, State, StateReason, VirtualIp, WaitReason},
+    status::{CommandRefusal, Phase, Refusal, State, StateReason, VirtualIp},
     time::Instant,
 };
 
@@ -34,139 +30,6 @@ const REMOVALS_MAX: u32 = 20;
 /// The maximum number of notification procedures that may be queued behind the running procedure. A
 /// notification procedure only calls scripts to inform them of a change.
 const LATER_MAX: usize = 4;
-
-/// A request that waits until the running procedure has ended.
-#[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
-pub enum DeferredRequest {
-    /// A command and its originator.
-    Command(ModuleCommand, Actor),
-    /// A repair that the checks requested.
-    Call(ModuleCall),
-}
-
-/// The running procedure of a module, the requests that wait for that procedure, and the module's
-/// record. `P` identifies the purpose of a change to the record.
-#[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
-pub struct ProcedureRunner<P> {
-    pub(super) record_writer: RecordWriter<P>,
-    pub(super) ops: CommandNumbers,
-    pub(super) sequence: Option<RunningProcedure>,
-    /// The notification procedures that are queued behind the running procedure.
-    pub(super) later: VecDeque<RunningProcedure>,
-    pub(super) pending: Option<DeferredRequest>,
-    /// If a start script is still delaying a stop at this time, the script is killed.
-    pub(super) grace_period: Option<Instant>,
-    /// If set, the current restart affects only these services.
-    pub(super) services: Option<String>,
-    /// The start script that failed. The procedure is halted until the checks have decided how to
-    /// react.
-    #[serde(deserialize_with = "crate::image::words")]
-    pub(super) halted: Option<StaticText>,
-    /// A start script that failed although the module kept running. The status shows this failure.
-    #[serde(deserialize_with = "crate::image::words")]
-    pub(super) start_failed: Option<StaticText>,
-    /// Whether a started module stays in WAIT until the checks release it.
-    pub(super) holds: bool,
-    /// The reason why the checks are keeping this module in WAIT.
-    pub(super) held: Option<WaitReason>,
-    /// Whether to start the module after cleaning up from an earlier run of the daemon. `None` when
-    /// the cleanup is complete.
-    pub(super) start_after_cleaning: Option<bool>,
-    pub(super) address_held: bool,
-    /// The number of failed attempts to remove the virtual IPs.
-    pub(super) removals: u32,
-    /// The reason for the stop that is in progress.
-    pub(super) ending: StateReason,
-    /// The reason for the module's current state. `since` is the time at which that state began.
-    pub(super) reason: StateReason,
-    pub(super) since: Instant,
-    /// The state of the application that is in the record or is being written to it.
-    noted: ApplicationCondition,
-}
-
-impl<P: Clone> ProcedureRunner<P> {
-    /// Returns whether a stop command is waiting for the running procedure.
-    fn stop_waits(&self) -> bool {
-        matches!(
-            self.pending,
-            Some(DeferredRequest::Command(ModuleCommand::Stop | ModuleCommand::Shutdown, _))
-        )
-    }
-
-    /// Stores why the checks keep the module in WAIT. A release also drops a deferred request to
-    /// wait, because no second release would follow it.
-    pub(super) fn hold(&mut self, reason: Option<WaitReason>) {
-        self.held = reason;
-        self.pending.take_if(|request| {
-            self.held.is_none()
-                && matches!(request, DeferredRequest::Call(call) if call.verb == ModuleAction::Wait)
-        });
-    }
-
-    /// Returns whether the checks have requested a stop that has not begun yet.
-    pub(super) fn is_giving_up(&self) -> bool {
-        match &self.pending {
-            Some(DeferredRequest::Call(call)) => call.verb == ModuleAction::Stop,
-            _ => self.stop_waits(),
-        }
-    }
-
-    pub fn new(record_writer: RecordWriter<P>, ops: CommandNumbers, now: Instant) -> Self {
-        Self {
-            noted: record_writer.durable().application,
-            record_writer,
-            ops,
-            sequence: None,
-            later: VecDeque::new(),
-            pending: None,
-            grace_period: None,
-            services: None,
-            halted: None,
-            start_failed: None,
-            holds: false,
-            held: None,
-            start_after_cleaning: None,
-            address_held: false,
-            removals: 0,
-            ending: StateReason::Stopped,
-            reason: StateReason::NotStarted,
-            since: now,
-        }
-    }
-
-    /// Returns whether this daemon may adopt the application that an earlier daemon left running.
-    /// If the record shows a failed start, the status names `start` as the script that failed.
-    pub fn may_resume(&mut self, start: ScriptName) -> bool {
-        if self.noted == ApplicationCondition::StartFailed {
-            self.start_failed = Some(start.file_name());
-        }
-        let is_whole = self.noted != ApplicationCondition::Changing
-            || mutant::active(Mutant::ResumesUnfinishedScripts);
-        is_whole && !self.record_writer.durable().is_stop_requested
-    }
-
-    /// Returns a change to the record, which tells the next daemon whether the application has
-    /// finished starting. Returns `None` if the record is already correct.
-    pub fn application_change(&mut self, is_started: bool) -> Option<RecordChange> {
-        let condition = match (is_started, self.start_failed) {
-            (true, None) => ApplicationCondition::Started,
-            (true, Some(_)) => ApplicationCondition::StartFailed,
-            (false, _) => ApplicationCondition::Changing,
-        };
-        let is_new = std::mem::replace(&mut self.noted, condition) != condition;
-        is_new.then_some(RecordChange::Application(condition))
-    }
-
-    /// Returns whether a new procedure must wait for the running procedure to end.
-    pub fn is_busy(&self) -> bool {
-        self.sequence.is_some() && self.halted.is_none()
-    }
-
-    /// Returns the goal of the running procedure.
-    pub fn goal(&self) -> Option<&Goal> {
-        self.sequence.as_ref().map(|sequence| &sequence.goal)
-    }
-}
 
 /// The behaviour that differs between mirrors and farms. The provided methods implement the runner.
 pub trait ModuleKind {
