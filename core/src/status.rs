@@ -344,6 +344,9 @@ pub struct ModuleStatus {
     /// Set while this node gets no reply on the network of the virtual IP.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client_silence: Option<ClientSilence>,
+    /// Whether a change to the module's record is not durable yet. Only this daemon sees the field.
+    #[serde(skip)]
+    pub is_recording: bool,
 }
 
 impl ModuleStatus {

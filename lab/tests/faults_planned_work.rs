@@ -8,7 +8,10 @@ use std::{
     time::Duration,
 };
 
-use havre_core::status::{Phase, State};
+use havre_core::{
+    effect::{ModuleCommand, ModuleRecord},
+    status::{Phase, State},
+};
 use havre_runtime::api::client::{AdminClient, ClientError};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
@@ -242,6 +245,28 @@ fn two_waiting_nodes_complete_a_change_that_has_reached_only_one_of_them() {
     site.does(0, "start -m db");
     site.whole("db");
     assert_eq!(site.status(1, "db").signature, signature);
+}
+
+#[test]
+fn a_stop_or_start_is_in_the_record_before_it_is_accepted() {
+    let site = short_lived_on_node2("600", "alone");
+    let (state_dir, module) = (site.cluster.state_dir(0), site.status(0, "db").module);
+    let stopping = state_dir.join("stopping");
+    fs::write(&stopping, "").expect("writes");
+    let file = state_dir.join(format!("records/module-{}.record", module.0));
+    let commands = async |client: AdminClient| {
+        for command in [ModuleCommand::Stop, ModuleCommand::Start].repeat(5) {
+            client.give("db", command, None).await?;
+            let text = fs::read_to_string(&file).expect("reads");
+            let record: ModuleRecord =
+                serde_json::from_str(text.split_once('\n').expect("a header").1).expect("a record");
+            assert_eq!(record.shall_continue(), command == ModuleCommand::Start);
+        }
+        Ok::<_, ClientError>(())
+    };
+    site.cluster.ask(0, commands).expect("they are accepted");
+    fs::remove_file(stopping).expect("it exists");
+    site.whole("db");
 }
 
 #[test]

@@ -179,7 +179,8 @@ pub trait ModuleKind {
             | ProcedureStep::AddressRemove
             | ProcedureStep::AddressLook => self.request_addresses(step, out)?,
             ProcedureStep::Record(changes) => {
-                self.persist(changes.clone(), Self::STEP, out);
+                let changes = self.runner().to_record(changes);
+                self.persist(changes, Self::STEP, out);
                 return Some(Awaited::Record);
             }
             ProcedureStep::Kill => {

@@ -54,6 +54,7 @@ pub fn module_status(name: &str) -> ModuleStatus {
         checks: ChecksStatus::default(),
         commands: Vec::new(),
         failed_script: None,
+        is_recording: false,
         client_silence: None,
         safeguards: None,
     }

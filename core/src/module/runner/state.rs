@@ -74,6 +74,26 @@ impl<P: Clone> ProcedureRunner<P> {
         )
     }
 
+    /// Returns the changes that a step writes. A stop does not record that the module is stopped if
+    /// a start is waiting, because a crash between the two would lose that start.
+    pub(super) fn to_record(&self, changes: &[RecordChange]) -> Vec<RecordChange> {
+        let start_waits = matches!(
+            self.pending,
+            Some(DeferredRequest::Command(
+                ModuleCommand::Start | ModuleCommand::StopStart,
+                Actor::Administrator
+            ))
+        );
+        let is_due =
+            |change: &&RecordChange| !start_waits || **change != RecordChange::Started(false);
+        changes.iter().filter(is_due).cloned().collect()
+    }
+
+    /// Returns whether a change to the record is not durable yet.
+    pub fn is_recording(&self) -> bool {
+        self.record_writer.pending().next().is_some()
+    }
+
     /// Stores why the checks keep the module in WAIT. A release also drops a deferred request to
     /// wait, because no second release would follow it.
     pub(in crate::module) fn hold(&mut self, reason: Option<WaitReason>) {

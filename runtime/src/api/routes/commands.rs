@@ -1,6 +1,6 @@
 //! The API route through which a module receives commands, such as `start` and `stop`.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use axum::{
     Extension,
@@ -9,13 +9,19 @@ use axum::{
 };
 use havre_core::{
     effect::{Command, ModuleCommand},
-    status::RefusalCode,
+    ids::ModuleId,
+    status::{NodeStatus, RefusalCode},
 };
 use schemars::JsonSchema;
 use serde::Deserialize;
+use tokio::time::{sleep, timeout};
+use tracing::warn;
 
 use super::{Api, Caller, RefusedRequest, checks, give, module_named, note_command, promotion};
 use crate::api::{command::command_named, owed_starts::OwedStart};
+
+const RECORD_LIMIT: Duration = Duration::from_secs(5);
+const RECORD_POLL: Duration = Duration::from_millis(5);
 
 #[derive(Debug, Deserialize, JsonSchema)]
 pub struct CommandQuery {
@@ -77,5 +83,23 @@ async fn give_command(
         Ok(_) if starts => api.owed_starts.forget_stop(name),
         Ok(_) => {}
     }
+    if starts || stops || module_command == ModuleCommand::StopStart {
+        await_record(api, module).await;
+    }
     Ok(StatusCode::ACCEPTED)
+}
+
+/// Waits until the module's record shows a command, so that a crash after the reply cannot lose it.
+/// The command is already being carried out, so a state disk that hangs only delays the reply.
+async fn await_record(api: &Api, module: ModuleId) {
+    let is_recording =
+        |node: NodeStatus| node.modules.iter().any(|it| it.module == module && it.is_recording);
+    let wait = async {
+        while api.inbox.status().await.is_ok_and(is_recording) {
+            sleep(RECORD_POLL).await;
+        }
+    };
+    if timeout(RECORD_LIMIT, wait).await.is_err() {
+        warn!(%module, "a command is accepted, but the slow state disk has not stored it yet");
+    }
 }
