@@ -147,6 +147,9 @@ pub struct ModuleRecord {
     /// has ended, because the next daemon must clean up after a stop that was interrupted.
     #[serde(default)]
     pub is_stop_requested: bool,
+    /// The last ancestor of the lineage in which the peer was in sync.
+    #[serde(default)]
+    pub last_shared: Option<Generation>,
 }
 
 /// The work that a node must still do, even after a restart.
@@ -208,6 +211,7 @@ impl ModuleRecord {
             },
             unfinished: UnfinishedWork { stop: false, failback: false, other_witness: None },
             is_stop_requested: false,
+            last_shared: None,
         }
     }
 

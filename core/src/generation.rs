@@ -18,8 +18,8 @@ use crate::{
     mutant::{self, Mutant},
 };
 
-/// The number of earlier generations that a [`Lineage`] keeps. A peer that has missed more
-/// generations gets a full resync.
+/// The number of earlier generations that a [`Lineage`] keeps. They are the latest ones, and the
+/// last one that the peer has shared.
 pub const ANCESTORS_MAX: usize = 16;
 
 /// The reason why a generation began.
@@ -163,16 +163,36 @@ impl Lineage {
 
     /// Makes `generation` the current generation, and records that the peer is not in sync with it.
     pub fn advance(&mut self, generation: Generation) {
+        self.advance_keeping(generation, None);
+    }
+
+    /// Like [`advance`](Self::advance), but keeps the ancestor `shared`. A peer with that
+    /// generation would otherwise look unrelated after a long absence, as after a split brain.
+    pub(crate) fn advance_keeping(&mut self, generation: Generation, shared: Option<Generation>) {
         if self.current == Some(generation) {
             return;
         }
         if let Some(old) = self.current {
             self.ancestors.insert(0, old);
+            if self.ancestors.get(ANCESTORS_MAX).is_some_and(|it| Some(*it) == shared) {
+                self.forget_repeated_ancestor();
+            }
             self.ancestors.truncate(ANCESTORS_MAX);
         }
         self.current = Some(generation);
         self.copy = CopyState::Consistent;
         self.peer_in_sync = false;
+    }
+
+    /// Removes the oldest ancestor, except the last, that a newer one resembles. Decisions ask only
+    /// whether a node has begun some kind of generation, so they do not miss it.
+    fn forget_repeated_ancestor(&mut self) {
+        let kind = |it: &Generation| (it.creator, it.origin, it.is_restore());
+        let all = &self.ancestors;
+        let is_repeated = |at: &usize| all[..*at].iter().any(|it| kind(it) == kind(&all[*at]));
+        if let Some(at) = (0..ANCESTORS_MAX).rfind(is_repeated) {
+            self.ancestors.remove(at);
+        }
     }
 
     /// Copies the history of `source` at the end of a resync.

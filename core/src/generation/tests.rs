@@ -113,4 +113,26 @@ proptest! {
         prop_assert_eq!(compare(&new, &old), expected);
         prop_assert!(new.ancestors.len() <= ANCESTORS_MAX);
     }
+
+    #[test]
+    fn a_long_history_keeps_the_shared_generation_and_every_kind_since(
+        kinds in prop::collection::vec((0..3usize, prop::bool::weighted(0.05)), 1..80),
+    ) {
+        let mut old = Lineage::blank();
+        old.advance(old.successor(NodeId(0), 0, Origin::Forced));
+        let (mut new, mut all) = (old.clone(), Vec::new());
+        for (nonce, (origin, restores)) in (1..).zip(kinds) {
+            let origin = [Origin::Forced, Origin::Standalone, Origin::Failover][origin];
+            let next = new.successor(NodeId(1), nonce, origin);
+            let next = if restores { next.as_restore() } else { next };
+            new.advance_keeping(next, old.current);
+            all.push(next);
+        }
+        prop_assert_eq!(compare(&new, &old), Relation::LocalNewer);
+        prop_assert!(new.ancestors.len() <= ANCESTORS_MAX);
+        let kind = |it: Generation| (it.origin, it.is_restore());
+        for begun in all {
+            prop_assert!(new.unknown_to(&old).any(|kept| kind(kept) == kind(begun)));
+        }
+    }
 }

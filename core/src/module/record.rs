@@ -95,11 +95,14 @@ impl RecordChange {
             Self::Settled | Self::Advance(_) | Self::Adopt(_) => false,
             _ => record.unflushed,
         };
+        if lineage.peer_in_sync && matches!(self, Self::Advance(_) | Self::Recorded(_)) {
+            record.last_shared = lineage.current;
+        }
         match self {
-            Self::Advance(generation) => lineage.advance(*generation),
+            Self::Advance(generation) => lineage.advance_keeping(*generation, record.last_shared),
             Self::Recorded(generation) => {
                 let copy = lineage.copy;
-                lineage.advance(*generation);
+                lineage.advance_keeping(*generation, record.last_shared);
                 lineage.copy = copy;
             }
             Self::Inconsistent => lineage.copy = CopyState::Inconsistent,
