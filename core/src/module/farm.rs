@@ -404,6 +404,7 @@ impl FarmModule {
         self.elect(now, out);
         self.refresh(out);
         self.report_shares(out);
+        self.rewrite_if_due(now, out);
         let running =
             self.application || !matches!(self.mode, FarmMode::Stopped | FarmMode::Waiting(_));
         if running != self.supervised && self.runner.start_after_cleaning.is_none() {
@@ -486,6 +487,6 @@ impl Machine for FarmModule {
     fn deadline(&self) -> Option<Instant> {
         let waits = earliest(self.listening, self.evaluate_at);
         let members = earliest(self.roster.deadline(), self.hold);
-        earliest(earliest(waits, members), earliest(self.until, self.runner.grace_period))
+        earliest(earliest(waits, members), earliest(self.until, self.runner.deadline()))
     }
 }

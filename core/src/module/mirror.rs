@@ -424,6 +424,7 @@ impl Mirror {
         self.recheck_addresses_if_due(now, out);
         self.note_reminders(out);
         self.note_editions(now, out);
+        self.rewrite_if_due(now, out);
     }
 
     pub fn handle_timeout(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
@@ -466,10 +467,8 @@ impl Mirror {
         let soon = earliest(self.evaluate_at, self.following.again_at);
         let soon = earliest(soon, self.awaits_secondary_until());
         let soon = earliest(soon, self.next_address_probe());
-        let late = earliest(
-            self.following.swap_until,
-            earliest(self.parts_at(), self.runner.grace_period),
-        );
+        let late =
+            earliest(self.following.swap_until, earliest(self.parts_at(), self.runner.deadline()));
         let disk = earliest(self.unfit_at, self.storage_deadline());
         earliest(earliest(soon, disk), earliest(late, earliest(self.leaves_at(), self.idle_until)))
     }

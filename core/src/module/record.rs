@@ -158,12 +158,28 @@ pub struct RecordWriter<P> {
     /// Values that are included in every write. If one write fails, the next write still stores
     /// them.
     reminders: (TakeoverFailure, UnfinishedWork),
+    /// The record of the last write, if that write has failed to store something for the next
+    /// daemon. The next write stores it instead.
+    unstored: Option<ModuleRecord>,
+}
+
+/// Returns `record` with everything that `source` tells the next daemon. Nothing else outlasts a
+/// failed write, because the module has reacted to the failure of any other change.
+fn with_instructions_of(record: &ModuleRecord, source: &ModuleRecord) -> ModuleRecord {
+    ModuleRecord {
+        started: source.started,
+        is_stop_requested: source.is_stop_requested,
+        application: source.application,
+        takeover_failure: source.takeover_failure.clone(),
+        unfinished: source.unfinished,
+        ..record.clone()
+    }
 }
 
 impl<P: Clone> RecordWriter<P> {
     pub fn new(module: ModuleId, durable: ModuleRecord) -> Self {
         let reminders = (durable.takeover_failure.clone(), durable.unfinished);
-        Self { module, durable, queue: VecDeque::new(), flight: None, reminders }
+        Self { module, durable, queue: VecDeque::new(), flight: None, reminders, unstored: None }
     }
 
     /// Sets the takeover failure and the unfinished work, which are included in every later write.
@@ -182,7 +198,7 @@ impl<P: Clone> RecordWriter<P> {
 
     /// Returns the change that keeps the record's stop request in line with an accepted command.
     pub fn change_for(&self, command: ModuleCommand, is_stopped: bool) -> Option<RecordChange> {
-        let may_be_set = self.durable.is_stop_requested || self.pending().next().is_some();
+        let may_be_set = self.durable.is_stop_requested || self.is_recording();
         match command {
             ModuleCommand::Stop | ModuleCommand::ForceStop => {
                 Some(RecordChange::StopRequested(true))
@@ -196,6 +212,16 @@ impl<P: Clone> RecordWriter<P> {
     /// Returns the purpose of each change that is not durable yet.
     pub fn pending(&self) -> impl Iterator<Item = &P> {
         self.flight.iter().map(|f| &f.purpose).chain(self.queue.iter().map(|(_, p)| p))
+    }
+
+    /// Returns whether a change is not durable yet, and will be written.
+    pub fn is_recording(&self) -> bool {
+        self.flight.is_some() || self.unstored.is_some()
+    }
+
+    /// Returns whether a failed write must be repeated, because no other write follows it.
+    pub fn is_behind(&self) -> bool {
+        self.flight.is_none() && self.unstored.is_some()
     }
 
     /// Returns whether any pending change moves the copy to another generation.
@@ -242,7 +268,8 @@ impl<P: Clone> RecordWriter<P> {
             return;
         }
         let Some((changes, purpose)) = self.queue.pop_front() else { return };
-        let mut record = self.durable.clone();
+        let latest = self.unstored.as_ref().unwrap_or(&self.durable);
+        let mut record = with_instructions_of(&self.durable, latest);
         for change in &changes {
             change.apply(&mut record);
         }
@@ -264,7 +291,11 @@ impl<P: Clone> RecordWriter<P> {
     ) -> Option<P> {
         let flight = self.flight.take_if(|f| f.op == op)?;
         if ok {
-            self.durable = flight.record;
+            (self.durable, self.unstored) = (flight.record, None);
+        } else if self.unstored.is_some()
+            || with_instructions_of(&self.durable, &flight.record) != self.durable
+        {
+            self.unstored = Some(flight.record);
         }
         self.start(ops, out);
         Some(flight.purpose)
@@ -294,6 +325,22 @@ mod tests {
         }
         assert!(completed.ends_with(&[97, 98, 99]), "{completed:?}");
         assert!(record_writer.durable().was_primary && record_writer.durable().started);
+    }
+
+    #[test]
+    fn only_what_the_next_daemon_must_know_outlasts_a_failed_write() {
+        let (mut ops, mut out) = (CommandNumbers::new(ModuleId(1), 0), Out::new());
+        let mut record_writer = RecordWriter::new(ModuleId(1), ModuleRecord::blank());
+        let lost = vec![RecordChange::Started(true), RecordChange::WasPrimary(true)];
+        for (changes, ok) in [(lost, false), (Vec::new(), false), (Vec::new(), true)] {
+            record_writer.submit(changes, (), &mut ops, &mut out);
+            let Some(Effect::Persist { op, .. }) = out.drain().next_back() else {
+                panic!("the write begins at once");
+            };
+            record_writer.completed(op, ok, &mut ops, &mut out);
+            assert_eq!((record_writer.is_behind(), record_writer.is_recording()), (!ok, !ok));
+        }
+        assert!(record_writer.durable().started && !record_writer.durable().was_primary);
     }
 
     #[test]

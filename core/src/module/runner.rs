@@ -9,6 +9,8 @@
 
 mod state;
 
+use std::time::Duration;
+
 pub use self::state::{DeferredRequest, ProcedureRunner};
 use super::{
     record::RecordChange,
@@ -30,6 +32,8 @@ const REMOVALS_MAX: u32 = 20;
 /// The maximum number of notification procedures that may be queued behind the running procedure. A
 /// notification procedure only calls scripts to inform them of a change.
 const LATER_MAX: usize = 4;
+/// The delay before a failed write of the record is repeated.
+const REWRITE_PERIOD: Duration = Duration::from_secs(1);
 
 /// The behaviour that differs between mirrors and farms. The provided methods implement the runner.
 pub trait ModuleKind {
@@ -202,6 +206,17 @@ pub trait ModuleKind {
     ) {
         let runner = self.runner();
         runner.record_writer.submit(changes, purpose, &mut runner.ops, out);
+    }
+
+    /// Repeats a failed write, or the next daemon would follow a command that has been replaced.
+    /// This function is called after every input and every timeout.
+    fn rewrite_if_due(&mut self, now: Instant, out: &mut Out<Self::Action>) {
+        let runner = self.runner();
+        let at = runner.rewrite_at.unwrap_or(now + REWRITE_PERIOD);
+        runner.rewrite_at = runner.record_writer.is_behind().then_some(at);
+        if runner.rewrite_at.take_if(|at| now >= *at).is_some() {
+            self.persist(Vec::new(), Self::APPLICATION, out);
+        }
     }
 
     /// Starts a script with the arguments of the running procedure.

@@ -146,19 +146,18 @@ impl FarmModule {
     ) {
         let ProcedureRunner { record_writer, ops, .. } = &mut self.runner;
         if let Some(purpose) = record_writer.completed(op, outcome == Outcome::Done, ops, out) {
+            if purpose != FarmRecordPurpose::Step {
+                return;
+            }
             if let Outcome::Failed(error) = &outcome {
-                // A farm has no replicated data, so a failed write loses only the flag that starts
-                // the module at boot.
+                // A farm has no replicated data, so it continues while the write is repeated.
                 let text = format!(
                     "cannot write to the state directory: {error}; free some \
                     space or repair the disk"
                 );
                 self.notify(EventKind::Failure(text), out);
             }
-            if purpose == FarmRecordPurpose::Step {
-                self.awaited(now, Awaited::Record, outcome, out);
-            }
-            return;
+            return self.awaited(now, Awaited::Record, outcome, out);
         }
         if self.shares.completed(op) {
             self.stale = true;

@@ -7,6 +7,7 @@ use crate::{
     effect::{ApplicationCondition, ModuleCommand, ScriptName},
     event::{Actor, ModuleAction},
     image::StaticText,
+    machine::earliest,
     module::{
         record::{CommandNumbers, RecordChange, RecordWriter},
         sequence::{Goal, RunningProcedure},
@@ -37,6 +38,8 @@ pub struct ProcedureRunner<P> {
     pub(in crate::module) pending: Option<DeferredRequest>,
     /// If a start script is still delaying a stop at this time, the script is killed.
     pub(in crate::module) grace_period: Option<Instant>,
+    /// When a failed write of the record is repeated.
+    pub(super) rewrite_at: Option<Instant>,
     /// If set, the current restart affects only these services.
     pub(in crate::module) services: Option<String>,
     /// The start script that failed. The procedure is halted until the checks have decided how to
@@ -91,7 +94,11 @@ impl<P: Clone> ProcedureRunner<P> {
 
     /// Returns whether a change to the record is not durable yet.
     pub fn is_recording(&self) -> bool {
-        self.record_writer.pending().next().is_some()
+        self.record_writer.is_recording()
+    }
+
+    pub(in crate::module) fn deadline(&self) -> Option<Instant> {
+        earliest(self.grace_period, self.rewrite_at)
     }
 
     /// Stores why the checks keep the module in WAIT. A release also drops a deferred request to
@@ -121,6 +128,7 @@ impl<P: Clone> ProcedureRunner<P> {
             later: VecDeque::new(),
             pending: None,
             grace_period: None,
+            rewrite_at: None,
             services: None,
             halted: None,
             start_failed: None,

@@ -90,7 +90,7 @@ async fn give_command(
 }
 
 /// Waits until the module's record shows a command, so that a crash after the reply cannot lose it.
-/// The command is already being carried out, so a state disk that hangs only delays the reply.
+/// The command is already being carried out, so a broken state disk only delays the reply.
 async fn await_record(api: &Api, module: ModuleId) {
     let is_recording =
         |node: NodeStatus| node.modules.iter().any(|it| it.module == module && it.is_recording);
@@ -100,6 +100,6 @@ async fn await_record(api: &Api, module: ModuleId) {
         }
     };
     if timeout(RECORD_LIMIT, wait).await.is_err() {
-        warn!(%module, "a command is accepted, but the slow state disk has not stored it yet");
+        warn!(%module, "a command is accepted, but the state disk has not stored it yet");
     }
 }
