@@ -225,6 +225,18 @@ impl Lineage {
             && !mutant::active(Mutant::RestoreForgetsChoice)
     }
 
+    /// Returns whether `other` has never continued alone, and its generation lies in a stretch that
+    /// this history has had no room for. That happens if the record names no shared generation, or
+    /// an earlier one.
+    pub(crate) fn may_have_forgotten(&self, other: &Self) -> bool {
+        let (Some(own), Some(theirs)) = (self.current, other.current) else { return false };
+        other.peer_in_sync
+            && !self.peer_in_sync
+            && self.ancestors.len() >= ANCESTORS_MAX
+            && theirs.number < own.number
+            && self.ancestors.iter().all(|it| it.number != theirs.number)
+    }
+
     /// Returns whether these data result from those of `older` by writes alone.
     pub(crate) fn continues(&self, older: &Self) -> bool {
         older.current.is_some()

@@ -248,12 +248,12 @@ fn choose_primary(view: &RoleFacts<'_>, summary: &MirrorSummary) -> PrimaryChoic
         Relation::Diverged | Relation::Unrelated => match (mine, theirs) {
             (true, false) => PrimaryChoice::Mine,
             (false, true) => PrimaryChoice::Theirs,
-            (true, true) if is_chosen(view.lineage, &summary.lineage, view.policy) => {
+            (true, true) if prevails(view.lineage, &summary.lineage, view.policy) => {
                 PrimaryChoice::Mine
             }
             // An administrator who has stopped the forced node may want to choose again.
             (true, true)
-                if summary.started && is_chosen(&summary.lineage, view.lineage, view.policy) =>
+                if summary.started && prevails(&summary.lineage, view.lineage, view.policy) =>
             {
                 PrimaryChoice::Theirs
             }
@@ -262,9 +262,12 @@ fn choose_primary(view: &RoleFacts<'_>, summary: &MirrorSummary) -> PrimaryChoic
     }
 }
 
-/// Returns whether an administrator's earlier `prim` still decides between two diverged copies.
-pub(super) fn is_chosen(one: &Lineage, other: &Lineage, policy: PolicyKind) -> bool {
-    policy == PolicyKind::Lease && usable(one) && one.is_chosen_over(other)
+/// Returns whether one of two copies that look diverged wins without a new choice. Either the other
+/// is only very old, or an administrator's earlier `prim` still decides.
+pub(super) fn prevails(one: &Lineage, other: &Lineage, policy: PolicyKind) -> bool {
+    let is_chosen =
+        policy == PolicyKind::Lease && one.is_chosen_over(other) && !other.may_have_forgotten(one);
+    usable(one) && (is_chosen || one.may_have_forgotten(other))
 }
 
 /// Chooses between two equal copies. A started node wins over a stopped node. If both nodes are
@@ -348,7 +351,7 @@ fn was_latest(own: &Lineage, peer: Option<&Lineage>, policy: PolicyKind) -> bool
     match peer.map(|peer| compare(own, peer)) {
         Some(Relation::Same | Relation::LocalNewer | Relation::BothBlank) => true,
         Some(Relation::Diverged | Relation::Unrelated) => {
-            usable(own) && peer.is_some_and(|peer| !usable(peer) || is_chosen(own, peer, policy))
+            usable(own) && peer.is_some_and(|peer| !usable(peer) || prevails(own, peer, policy))
         }
         Some(Relation::RemoteNewer) => false,
         None => usable(own) && (!own.peer_in_sync || policy == PolicyKind::Lease),
@@ -492,6 +495,22 @@ mod tests {
         assert!(!was_latest(&diverged, Some(&forced_too), PolicyKind::Lease));
         diverged.copy = CopyState::Inconsistent;
         assert!(was_latest(&continued, Some(&diverged), PolicyKind::Lease));
+    }
+
+    #[test]
+    fn a_forgotten_copy_loses_unless_it_has_continued_alone() {
+        let mut origins = vec![Origin::Standalone; 20];
+        origins[0] = Origin::Forced;
+        let (long, alone) = (lineage(&origins), lineage(&origins[..2]));
+        let shared = Lineage { peer_in_sync: true, ..alone.clone() };
+        for policy in [PolicyKind::Lease, PolicyKind::None] {
+            assert!(prevails(&long, &shared, policy) && !prevails(&shared, &long, policy));
+            assert!(!prevails(&long, &alone, policy));
+        }
+        // The long history has another generation with this number.
+        origins[9] = Origin::Failover;
+        let rival = Lineage { peer_in_sync: true, ..lineage(&origins[..10]) };
+        assert!(!prevails(&long, &rival, PolicyKind::None));
     }
 
     #[test]

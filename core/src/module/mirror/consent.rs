@@ -12,7 +12,7 @@ use crate::{
     generation::{CopyState, Relation, compare},
     machine::Out,
     module::{
-        decide::{RequestedRole, is_chosen},
+        decide::{RequestedRole, prevails},
         record::RecordChange,
         runner::ModuleKind,
     },
@@ -169,7 +169,7 @@ impl Mirror {
             // This node may have the only copy of some writes, although that copy is unavailable
             // now. Only an administrator may discard those writes.
             _ if self.misses_its_data() && !gives_up_copy => ClaimDecision::RefusedLineage,
-            _ if is_chosen(&summary.lineage, local, self.settings.policy) => ClaimDecision::Granted,
+            _ if prevails(&summary.lineage, local, self.settings.policy) => ClaimDecision::Granted,
             // The local copy is not consistent, but the peer's copy is.
             _ if local.copy != CopyState::Consistent
                 && summary.lineage.copy == CopyState::Consistent =>
