@@ -31,7 +31,7 @@ use super::{
     time,
 };
 use crate::{
-    system::store::{create_private_dir, write_options},
+    system::store::{create_private_dir, sync_dir, write_options},
     terminal,
 };
 
@@ -159,6 +159,8 @@ impl LogEntry {
 pub struct LogWriter {
     dir: PathBuf,
     files: BTreeMap<String, (File, FileIdentity)>,
+    /// Whether a file may have been created or rotated since the directory was synced.
+    has_unsynced_names: bool,
 }
 
 impl LogWriter {
@@ -169,7 +171,7 @@ impl LogWriter {
     pub fn open(state_dir: &Path) -> io::Result<Self> {
         let dir = dir_in(state_dir);
         create_private_dir(&dir)?;
-        Ok(Self { dir, files: BTreeMap::new() })
+        Ok(Self { dir, files: BTreeMap::new(), has_unsynced_names: false })
     }
 
     /// Appends an entry to `log`, which is a module's name or [`NODE_LOG`].
@@ -200,6 +202,7 @@ impl LogWriter {
                 line.insert(0, b'\n');
             }
             let own = identity(&file.metadata()?);
+            self.has_unsynced_names = true;
             self.files.insert(log.clone(), (file, own));
         }
         let (file, _) = self.files.get_mut(&log).expect("opened above");
@@ -208,7 +211,12 @@ impl LogWriter {
         );
         let written = file.write_all(&line);
         let stored = written.and_then(|()| if is_stable { file.sync_data() } else { Ok(()) });
-        stored.inspect_err(|_| drop(self.files.remove(&log)))
+        stored.inspect_err(|_| drop(self.files.remove(&log)))?;
+        if is_stable && self.has_unsynced_names {
+            sync_dir(&self.dir)?;
+            self.has_unsynced_names = false;
+        }
+        Ok(())
     }
 }
 
