@@ -10,9 +10,9 @@ use std::{
     sync::{
         Arc, Mutex, PoisonError, Weak,
         atomic::{AtomicU64, Ordering},
-        mpsc::{Receiver, SyncSender, sync_channel},
+        mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel},
     },
-    thread::JoinHandle,
+    time::Duration,
 };
 
 use havre_core::{
@@ -30,6 +30,9 @@ use crate::system::host::HostSystem;
 
 /// The maximum number of entries that wait to be written.
 const WAITING_MAX: usize = 4096;
+
+/// An exiting daemon waits this long for the last entries, because the disk may hang.
+const EXIT_LIMIT: Duration = Duration::from_secs(10);
 
 /// The facts that are logged with each event, by the name of the module.
 type SharedFacts = Arc<Mutex<BTreeMap<String, EventFacts>>>;
@@ -55,7 +58,8 @@ pub struct Reporter {
     dangers: SharedDangers,
     sender: Option<Arc<SyncSender<(String, LogEntry)>>>,
     dropped: AtomicU64,
-    writer: Option<JoinHandle<()>>,
+    /// Disconnects when the writing thread ends.
+    writer: Mutex<Receiver<()>>,
 }
 
 impl Reporter {
@@ -71,10 +75,12 @@ impl Reporter {
         let log = LogWriter::open(state_dir)?;
         let modules_dir = state_dir.join("active");
         let (sender, receiver) = sync_channel(WAITING_MAX);
-        let writer = std::thread::Builder::new()
-            .name("log".to_owned())
-            .spawn(move || write_all(log, &modules_dir, &receiver))?;
-        let (sender, writer) = (Some(Arc::new(sender)), Some(writer));
+        let (running, writer) = sync_channel(0);
+        std::thread::Builder::new().name("log".to_owned()).spawn(move || {
+            write_all(log, &modules_dir, &receiver);
+            drop(running);
+        })?;
+        let (sender, writer) = (Some(Arc::new(sender)), Mutex::new(writer));
         let (names, modules) = (Mutex::new(names), Mutex::new(modules));
         let (loading, facts, dangers, dropped) = Default::default();
         Ok(Self { names, modules, loading, facts, dangers, sender, dropped, writer })
@@ -184,9 +190,9 @@ impl LogHandle {
 impl Drop for Reporter {
     fn drop(&mut self) {
         self.sender = None;
-        if let Some(writer) = self.writer.take() {
-            // If the writer panicked, the panic message has already been printed.
-            drop(writer.join());
+        let writer = self.writer.get_mut().unwrap_or_else(PoisonError::into_inner);
+        if writer.recv_timeout(EXIT_LIMIT) == Err(RecvTimeoutError::Timeout) {
+            warn!("the last log entries may be lost because the disk is too slow");
         }
     }
 }
@@ -234,6 +240,24 @@ mod tests {
 
     use super::*;
     use crate::events::log;
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn the_reporter_ends_although_its_log_hangs() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let reporter =
+            Reporter::start(dir.path(), EventNames::default(), BTreeMap::new()).expect("starts");
+        // Nobody reads this pipe, so a write blocks once it is full.
+        let pipe = dir.path().join("log/db.output.jsonl");
+        rustix::fs::mkfifoat(rustix::fs::CWD, &pipe, rustix::fs::Mode::RWXU).expect("creates");
+        assert!(reporter.handle().write("db", LogEntry::of_script(&"x".repeat(2 << 20))));
+        let (ended, end) = sync_channel(1);
+        std::thread::spawn(move || {
+            drop(reporter);
+            ended.send(())
+        });
+        end.recv_timeout(EXIT_LIMIT * 6).expect("the wait has a limit");
+    }
 
     #[test]
     fn calls_to_missing_scripts_are_logged_at_debug_level() {
