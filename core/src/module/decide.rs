@@ -76,7 +76,8 @@ pub struct RoleFacts<'a> {
     /// never becomes primary.
     pub waited_too_long: bool,
     /// Whether the primary was lost while this copy was in sync, and has sent no heartbeat since.
-    /// A peer that was lost before it took over in a switchover counts too.
+    /// A peer that was lost before it took over in a switchover counts too, and so does a stopped
+    /// peer of the last primary.
     pub lost_primary_in_sync: bool,
 }
 

@@ -103,7 +103,7 @@ impl Mirror {
             state,
             phase,
             serving,
-            backing: !serving && !wanting,
+            backing: !serving && !wanting && !self.may_outlive_stopped_peer(),
             open: self.is_open(),
             started: self.mode != MirrorMode::Stopped && !self.kept_waiting(),
             wanting,

@@ -76,7 +76,9 @@ impl Mirror {
             waited_too_long: self.settings.policy == PolicyKind::Lease
                 && self.shown() == (State::Wait, Phase::NotReady)
                 && now >= self.runner.since + self.settings.timeout * WAIT_LIMIT,
-            lost_primary_in_sync: self.search.lost_primary_in_sync || self.has_yielded_in_vain(),
+            lost_primary_in_sync: self.search.lost_primary_in_sync
+                || self.has_yielded_in_vain()
+                || self.may_outlive_stopped_peer(),
         });
         match self.restrained(self.limit_to_possible(decision)) {
             // Insert the module's name, so that users can copy the commands in the message.
@@ -99,6 +101,24 @@ impl Mirror {
             && self.settings.failover
             && !self.outdated
             && self.peer.summary.as_ref().is_some_and(is_unchanged)
+    }
+
+    /// Returns whether this last primary needs no witness to start without its silent peer. The
+    /// peer was last heard in STOP with an equal copy, and does not start while it hears nothing.
+    /// Only one node can have this right, because a death looks like a cut network.
+    pub(super) fn may_outlive_stopped_peer(&self) -> bool {
+        let record = self.runner.record_writer.durable();
+        let is_stopped = |it: &MirrorSummary| {
+            it.state == State::Stop
+                && !it.was_primary
+                && it.lineage.peer_in_sync
+                && compare(&record.lineage, &it.lineage) == Relation::Same
+        };
+        self.settings.retries
+            && self.settings.policy != PolicyKind::Lease
+            && record.was_primary
+            && !self.outdated
+            && self.peer.summary.as_ref().is_some_and(is_stopped)
     }
 
     /// Re-evaluates which role a waiting module should take.
