@@ -199,21 +199,40 @@ impl Reconfiguration {
         }
     }
 
+    fn is_peer_parted(&self, it: &AffectedModule<'_>) -> bool {
+        self.old_peer(it).is_none_or(|peer| {
+            self.stage_of(peer) >= LayoutStage::Parted
+                || !self.reachable(self.record.newest()).contains(&peer)
+        })
+    }
+
+    /// Returns whether the change cannot end until a silent peer returns. The module must stay
+    /// started meanwhile, because it may look outdated only while its disk is sick.
+    fn awaits_silent_peer(&self, it: &AffectedModule<'_>, is_urgent: bool) -> bool {
+        it.is_replicated()
+            && it.module.status.peers.iter().all(|peer| !peer.alive)
+            && !(self.is_peer_parted(it) || self.must_switch() || is_urgent)
+    }
+
     /// Returns whether a module that must part is to be stopped now. `is_urgent` says that another
     /// mirror has retired its witness, and so has none until this node applies the layout.
     fn is_due_to_stop(&self, it: &AffectedModule<'_>, is_urgent: bool) -> bool {
         let (status, change) = (&it.module.status, self.restraint.witness_change);
-        let is_peer_parted = self.old_peer(it).is_none_or(|peer| {
-            self.stage_of(peer) >= LayoutStage::Parted
-                || !self.reachable(self.record.newest()).contains(&peer)
-        });
         // A peer that has retired the witness also reports that it has parted.
         let may_have_retired = change.is_alone()
             && status.peers.iter().all(|it| it.state.is_none_or(|(state, _)| state == State::Prim));
         let is_in_the_way = self.must_switch()
             || is_urgent && (status.state, status.phase) == (State::Wait, Phase::NotReady);
         !status.stays_stopped()
-            && it.may_stop(is_peer_parted && !may_have_retired || is_in_the_way, change)
+            && !self.awaits_silent_peer(it, is_urgent)
+            && it.may_stop(self.is_peer_parted(it) && !may_have_retired || is_in_the_way, change)
+    }
+
+    /// Returns a module that the change has stopped, and that must run until its peer returns.
+    fn due_to_start(&self, affected: &[AffectedModule<'_>], is_urgent: bool) -> Option<ModuleId> {
+        let needed = affected.iter().filter(|it| self.awaits_silent_peer(it, is_urgent));
+        let stopped = needed.map(|it| &it.module.status).filter(|it| it.stays_stopped());
+        stopped.map(|it| it.module).find(|it| self.stopped.contains(it))
     }
 
     /// Takes the next step of the change that is in progress.
@@ -245,6 +264,10 @@ impl Reconfiguration {
         let parted = mirrors.map(|it| it.module.status.module).collect();
         let is_urgent = affected.iter().any(AffectedModule::has_retired_witness);
         affected.retain(|it| !it.has_retired_witness());
+        if let Some(module) = self.due_to_start(&affected, is_urgent) {
+            self.stopped.remove(&module);
+            return out.push(ReconfigurationAction::Command(module, ModuleCommand::Start));
+        }
         let is_stopped = (affected.iter())
             .all(|it| it.module.status.stays_stopped() || it.is_primary() && !it.leaves);
         let due = affected.iter().filter(|it| self.is_due_to_stop(it, is_urgent));
@@ -275,11 +298,7 @@ impl Reconfiguration {
         if !hides_parting {
             self.reach(now, LayoutStage::Parted, out);
         }
-        // A node whose address changes switches first, because the other nodes accept both its
-        // addresses meanwhile. If they switched first, they would send to the new address, where
-        // that node does not listen yet.
-        let mut movers = self.reachable(&newest);
-        movers.retain(|node| self.moves(*node) && (*node < self.node || !self.moves(self.node)));
+        let mut movers = self.earlier_movers();
         movers.extend(leavers.into_iter().chain(self.predecessors(survey)));
         self.waiting_for = (self.behind(&peers, LayoutStage::Parted))
             .or_else(|| self.behind(&movers, LayoutStage::Applied));
@@ -429,6 +448,15 @@ impl Reconfiguration {
              place the module elsewhere with `--also-remove`",
             status.name
         ))
+    }
+
+    /// Returns the nodes that switch before this one because their addresses change. The other
+    /// nodes accept both addresses meanwhile. If they switched first, they would send to the new
+    /// address, where that node does not listen yet.
+    fn earlier_movers(&self) -> Vec<NodeId> {
+        let mut movers = self.reachable(self.record.newest());
+        movers.retain(|node| self.moves(*node) && (*node < self.node || !self.moves(self.node)));
+        movers
     }
 
     /// Returns whether the newest layout takes an address away from `node`.
