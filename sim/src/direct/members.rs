@@ -182,6 +182,16 @@ impl MachineRoster {
         self.host_in(self.newest(), NodeId::WITNESS).filter(is_there)
     }
 
+    /// Returns whether a member has left the address that the newest layout gives it.
+    pub(super) fn has_stray_member(&self) -> bool {
+        let is_stray = |member| {
+            let host = self.host_in(self.newest(), member);
+            let address = host.and_then(|it| self.machines[&it].only_address.as_deref());
+            address.is_some() && address != address_of(self.newest(), 0, member)
+        };
+        !self.is_fixed() && members_of(self.newest()).any(is_stray)
+    }
+
     /// Returns whether the first witness has a successor that a founding node has never heard.
     pub(super) fn has_unheard_witness(&self) -> bool {
         !self.has(HostId::W)

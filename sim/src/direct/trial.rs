@@ -252,10 +252,11 @@ impl DirectEngine<'_> {
         (0..self.plan.setup.nets).all(on)
     }
 
-    /// Returns whether every daemon is running and no link is cut.
+    /// Returns whether every daemon is running at its address and no link is cut.
     fn is_fully_up(&self) -> bool {
         let runs = |host: HostId| self.daemon_runs(host) && self.is_live(host);
         self.members().into_iter().all(runs)
+            && !self.roster.has_stray_member()
             && self.every_link(|net, from, to| self.net.is_open(net, from, to))
     }
 
