@@ -6,7 +6,8 @@ use crate::{
     generation::CopyState,
     machine::Out,
     module::runner::ModuleKind,
-    status::{State, StateReason},
+    quorum::QuorumInput,
+    status::{State, StateReason, WaitReason},
     time::Instant,
     wire::message::MirrorSummary,
 };
@@ -32,6 +33,10 @@ impl Mirror {
             }
             MirrorMode::Secondary { .. } => self.primary_gone(now, Actor::NoHeartbeat, out),
             MirrorMode::Waiting(_) => self.evaluate(now, out),
+            MirrorMode::Acquiring { from: State::Wait, .. } if self.must_await_silent_peer(now) => {
+                out.push(MirrorAction::Quorum(QuorumInput::Release));
+                self.give_up(now, State::Wait, WaitReason::NotUpToDate, out);
+            }
             _ => {}
         }
     }

@@ -121,6 +121,24 @@ impl Mirror {
             && self.peer.summary.as_ref().is_some_and(is_stopped)
     }
 
+    /// Returns whether a promotion from WAIT must end because the peer has fallen silent without
+    /// consenting. If both nodes were started just after a cut, each takes the other for stopped.
+    /// Only the node that would win between two started nodes may continue.
+    pub(super) fn must_await_silent_peer(&self, now: Instant) -> bool {
+        let (record, settings) = (self.runner.record_writer.durable(), &self.settings);
+        let goes_first = |it: &MirrorSummary| {
+            it.lineage.copy == CopyState::Consistent
+                && compare(&record.lineage, &it.lineage) == Relation::Same
+                && (it.was_primary, settings.peer < settings.node)
+                    > (record.was_primary, settings.node < settings.peer)
+        };
+        settings.procedure_options.replicated
+            && settings.policy != PolicyKind::Lease
+            && !self.search.requested.is_prim()
+            && self.peer.summary.as_ref().is_some_and(goes_first)
+            && !matches!(self.free_decision(now), Decision::Promote(_))
+    }
+
     /// Re-evaluates which role a waiting module should take.
     pub(super) fn evaluate(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
         let MirrorMode::Waiting(present) = &self.mode else { return };
