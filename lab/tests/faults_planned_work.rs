@@ -270,6 +270,19 @@ fn a_stop_or_start_is_in_the_record_before_it_is_accepted() {
 }
 
 #[test]
+fn a_daemon_exits_although_its_module_is_started_meanwhile() {
+    let mut site = short_lived_on_node2("600", "alone");
+    let stopping = site.cluster.state_dir(0).join("stopping");
+    fs::write(&stopping, "").expect("writes");
+    let daemon = site.cluster.daemon_pid(0).and_then(|pid| Pid::from_raw(pid.cast_signed()));
+    kill_process(daemon.expect("it runs"), Signal::TERM).expect("it runs");
+    site.reaches(1, "db", &[State::Alone]);
+    site.cluster.command(0, "db", ModuleCommand::Start).expect("it is accepted");
+    fs::remove_file(stopping).expect("it exists");
+    site.stop(0);
+}
+
+#[test]
 fn a_stop_overrules_the_start_that_ends_a_change_of_settings() {
     let site = short_lived_on_node2("600", "alone");
     let stopping = begin_endless_change(&site, 1);

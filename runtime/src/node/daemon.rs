@@ -226,7 +226,7 @@ async fn serve<P: Platform>(platform: &P, state_dir: &Path, ports: Ports) -> Res
     );
     let StartedAgent { mut agent, log, mut live } = started.await?;
     machine.iter().for_each(|machine| end::begin(state_dir, machine));
-    tokio::task::spawn_local(end::go_on(inbox.clone(), left));
+    let resuming = tokio::task::spawn_local(end::go_on(inbox.clone(), left));
     tokio::task::spawn_local(health::keep(board, inbox.clone()));
     let reporter = live.reporter.clone();
     tokio::task::spawn_local(recheck::keep(state_dir.to_owned(), inbox.clone(), reporter));
@@ -264,6 +264,7 @@ async fn serve<P: Platform>(platform: &P, state_dir: &Path, ports: Ports) -> Res
         ended = &mut agent => return agent_ended(ended),
         () = attend(platform, reloads, requests, &mut live, &mut services) => {}
     }
+    resuming.abort();
     let end = end::end(platform, &inbox, &live.modules, &log).await;
     if !end.left.is_empty() {
         end::note(platform, state_dir, &end).await;

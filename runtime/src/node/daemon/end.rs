@@ -43,6 +43,8 @@ pub const STOP_TIMEOUT: Duration = Duration::from_secs(900);
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The interval at which the modules' states are polled.
 const STOP_POLL: Duration = Duration::from_millis(50);
+/// The least time between two commands to stop the same module.
+const STOP_AGAIN: Duration = Duration::from_secs(1);
 /// The name of the record that identifies the machine's boot. A daemon removes this record if it
 /// exits without a successor. A new daemon therefore finds the record only if the previous daemon
 /// was restarted or crashed.
@@ -169,22 +171,26 @@ async fn serving<P: Platform>(
 }
 
 /// Stops every module that is not in `left`, and returns those that were running. `explain` is
-/// called with each module's name before the module is stopped.
+/// called with each module's name before the module is stopped. A module that comes to rest in
+/// another state is stopped again, because a start may have followed the first command.
 async fn stop(inbox: &Inbox, left: &[ModuleId], explain: impl Fn(&str)) -> Vec<ModuleId> {
-    let Ok(before) = inbox.status().await else { return Vec::new() };
     let runs = |module: &&ModuleStatus| !module.stays_stopped() && !left.contains(&module.module);
-    let running: Vec<ModuleId> = before.modules.iter().filter(runs).map(|m| m.module).collect();
-    before.modules.iter().filter(runs).for_each(|module| explain(&module.name));
-    for module in &running {
-        let command = Command::Module { module: *module, command: ModuleCommand::Shutdown };
-        if let Ok(Answer::Refused(reason)) = inbox.ask(command).await {
-            warn!(%module, %reason, "module not stopped");
-        }
-    }
+    let mut asked = BTreeMap::<ModuleId, tokio::time::Instant>::new();
     let stopped = async {
-        while let Ok(status) = inbox.status().await {
-            if !status.modules.iter().any(|module| runs(&module)) {
-                break;
+        while let Ok(status) = inbox.status().await
+            && status.modules.iter().any(|module| runs(&module))
+        {
+            for ModuleStatus { module, name, phase, .. } in status.modules.iter().filter(runs) {
+                match asked.get(module) {
+                    None => explain(name),
+                    Some(at) if *phase == Phase::Transient || at.elapsed() < STOP_AGAIN => continue,
+                    Some(_) => {}
+                }
+                asked.insert(*module, tokio::time::Instant::now());
+                let command = Command::Module { module: *module, command: ModuleCommand::Shutdown };
+                if let Ok(Answer::Refused(reason)) = inbox.ask(command).await {
+                    warn!(%module, %reason, "module not stopped");
+                }
             }
             tokio::time::sleep(STOP_POLL).await;
         }
@@ -192,7 +198,7 @@ async fn stop(inbox: &Inbox, left: &[ModuleId], explain: impl Fn(&str)) -> Vec<M
     if tokio::time::timeout(STOP_TIMEOUT, stopped).await.is_err() {
         warn!("modules did not stop in time");
     }
-    running
+    asked.into_keys().collect()
 }
 
 /// Records which modules ran until the daemon exited, so that the next daemon starts them. The
