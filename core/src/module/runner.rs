@@ -376,6 +376,9 @@ pub trait ModuleKind {
     fn defer_command(&mut self, now: Instant, command: ModuleCommand, by: Actor) {
         let limit = self.scripts().nice_stop_timeout;
         let runner = self.runner();
+        if command == ModuleCommand::Shutdown && runner.is_stop_pending() {
+            return;
+        }
         let follows = command == ModuleCommand::Start && runner.stop_waits();
         let command = if follows { ModuleCommand::StopStart } else { command };
         runner.pending = Some(DeferredRequest::Command(command, by));

@@ -78,7 +78,8 @@ impl<P: Clone> ProcedureRunner<P> {
     }
 
     /// Returns the changes that a step writes. A stop does not record that the module is stopped if
-    /// a start is waiting, because a crash between the two would lose that start.
+    /// a start is waiting, because a crash between the two would lose that start. For the same
+    /// reason, a start does not withdraw a stop that is waiting.
     pub(super) fn to_record(&self, changes: &[RecordChange]) -> Vec<RecordChange> {
         let start_waits = matches!(
             self.pending,
@@ -89,7 +90,20 @@ impl<P: Clone> ProcedureRunner<P> {
         );
         let is_due =
             |change: &&RecordChange| !start_waits || **change != RecordChange::Started(false);
-        changes.iter().filter(is_due).cloned().collect()
+        let keeps_stop = self.is_stop_pending() && changes.contains(&RecordChange::Started(true));
+        let stop = keeps_stop.then_some(RecordChange::StopRequested(true));
+        changes.iter().filter(is_due).cloned().chain(stop).collect()
+    }
+
+    /// Returns whether an administrator's stop is waiting, which outlasts the daemon.
+    pub(super) fn is_stop_pending(&self) -> bool {
+        matches!(
+            self.pending,
+            Some(DeferredRequest::Command(
+                ModuleCommand::Stop | ModuleCommand::ForceStop,
+                Actor::Administrator
+            ))
+        )
     }
 
     /// Returns whether a change to the record is not durable yet.
