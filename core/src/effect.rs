@@ -164,6 +164,12 @@ pub struct UnfinishedWork {
     /// The peer and the witness's process that this node must agree with before it takes a lease.
     #[serde(default)]
     pub other_witness: Option<(NodeId, u32)>,
+    /// Whether the module was started with `second`, and has no role yet.
+    #[serde(default)]
+    pub is_second_requested: bool,
+    /// Whether the next resync must compare all data.
+    #[serde(default)]
+    pub full_resync: bool,
 }
 
 /// The failures that occurred when this node last became primary. They are stored because a restart
@@ -209,7 +215,13 @@ impl ModuleRecord {
                 data_path: None,
                 has_damaged_data: false,
             },
-            unfinished: UnfinishedWork { stop: false, failback: false, other_witness: None },
+            unfinished: UnfinishedWork {
+                stop: false,
+                failback: false,
+                other_witness: None,
+                is_second_requested: false,
+                full_resync: false,
+            },
             is_stop_requested: false,
             last_shared: None,
         }

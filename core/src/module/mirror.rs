@@ -212,6 +212,8 @@ pub struct Mirror {
     leaving: Option<DelayedStop>,
     fencing: BTreeSet<OpId>,
     full_resync: bool,
+    /// Whether `second` holds for every automatic start, until the module has a role.
+    is_second_requested: bool,
     was_primary_at_start: bool,
     /// Whether the primary may have continued without this copy, even if the durable record does
     /// not show that yet.
@@ -327,7 +329,8 @@ impl Mirror {
             peer: MirrorPeer::default(),
             leaving: None,
             fencing: BTreeSet::new(),
-            full_resync: false,
+            full_resync: beginning.saved.record.unfinished.full_resync,
+            is_second_requested: beginning.saved.record.unfinished.is_second_requested,
             was_primary_at_start: false,
             outdated: false,
             unfit: false,

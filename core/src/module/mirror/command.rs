@@ -138,6 +138,15 @@ impl Mirror {
             && self.runner.sequence.as_ref().is_some_and(stops)
     }
 
+    /// Notes the part of an administrator's command that must outlast the daemon. A `prim` does not,
+    /// because the peer may have run the application by the time that this node returns.
+    fn note_requested_role(&mut self, command: ModuleCommand) {
+        if command != ModuleCommand::Shutdown {
+            self.is_second_requested = matches!(command, ModuleCommand::Second { .. });
+            self.full_resync |= command == ModuleCommand::Second { full_resync: true };
+        }
+    }
+
     pub(super) fn obey(
         &mut self,
         now: Instant,
@@ -145,6 +154,9 @@ impl Mirror {
         by: Actor,
         out: &mut Out<MirrorAction>,
     ) {
+        if by == Actor::Administrator {
+            self.note_requested_role(command);
+        }
         let stops = matches!(
             command,
             ModuleCommand::Stop | ModuleCommand::Shutdown | ModuleCommand::ForceStop
@@ -280,6 +292,10 @@ impl Mirror {
         by: Actor,
         out: &mut Out<MirrorAction>,
     ) {
+        let requested = match requested {
+            RequestedRole::None if self.is_second_requested => RequestedRole::Second,
+            requested => requested,
+        };
         let action = match requested {
             RequestedRole::None => ModuleAction::Start,
             RequestedRole::Prim { .. } | RequestedRole::Restored { .. } => ModuleAction::Prim,

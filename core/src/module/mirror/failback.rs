@@ -316,7 +316,11 @@ impl Mirror {
             self.takeover_failure.script = self.runner.start_failed.map(str::to_owned);
             self.after_failure = FailureSequel::Nothing;
         }
+        self.is_second_requested &=
+            !matches!(self.mode, MirrorMode::Secondary { .. } | MirrorMode::Promoting { .. });
         let unfinished = UnfinishedWork {
+            is_second_requested: self.is_second_requested,
+            full_resync: self.full_resync,
             stop: self.has_leftovers(),
             failback: self.starts_for_failback(),
             other_witness: self.reach.other_witness,

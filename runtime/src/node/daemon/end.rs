@@ -11,14 +11,10 @@
 //! stopped cleanly, and the next daemon starts it again. Otherwise its primary would be left
 //! waiting for replies.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    path::Path,
-    time::Duration,
-};
+use std::{collections::BTreeMap, path::Path, time::Duration};
 
 use havre_core::{
-    effect::{Answer, Command, ModuleCommand, Record, SavedState},
+    effect::{Answer, Command, ModuleCommand, Record, SavedState, UnfinishedWork},
     event::EventLevel,
     ids::ModuleId,
     status::{ModuleStatus, Phase, State},
@@ -67,22 +63,27 @@ pub(super) struct EndedModules {
 }
 
 /// Returns the modules that were running when the previous daemon exited. These modules must keep
-/// running. The set is empty if the machine has rebooted in the meantime.
+/// running, and each has the command that starts it. There are none if the machine has rebooted.
 ///
 /// # Errors
 /// The records cannot be read.
 pub(super) fn left_by_earlier(
     state_dir: &Path,
     machine: &str,
-) -> Result<BTreeSet<ModuleId>, StoreError> {
+) -> Result<BTreeMap<ModuleId, ModuleCommand>, StoreError> {
     let found = Store::open(state_dir.join("records"))?.read(RUN);
     // Treat a damaged record as missing.
     if !found.is_ok_and(|found| found.as_deref() == Some(machine.as_bytes())) {
-        return Ok(BTreeSet::new());
+        return Ok(BTreeMap::new());
     }
     let (SavedState { modules, .. }, _) = ModuleRecords::open(state_dir)?.load()?;
     let started = modules.into_iter().filter(|(_, record)| record.shall_continue());
-    Ok(started.map(|(module, _)| module).collect())
+    let command =
+        |UnfinishedWork { is_second_requested, full_resync, .. }| match is_second_requested {
+            true => ModuleCommand::Second { full_resync },
+            false => ModuleCommand::Start,
+        };
+    Ok(started.map(|(module, record)| (module, command(record.unfinished))).collect())
 }
 
 /// Records that a daemon has run since the machine booted. It is called only after the agent has
@@ -97,7 +98,7 @@ pub(super) fn begin(state_dir: &Path, machine: &str) {
 
 /// Starts the modules that ran under the previous daemon (`left`). A module is skipped if it is
 /// still running or if it starts automatically.
-pub(super) async fn go_on(inbox: Inbox, mut left: BTreeSet<ModuleId>) {
+pub(super) async fn go_on(inbox: Inbox, mut left: BTreeMap<ModuleId, ModuleCommand>) {
     let begun = tokio::time::Instant::now();
     while !left.is_empty()
         && begun.elapsed() < SETTLE_TIMEOUT
@@ -106,10 +107,13 @@ pub(super) async fn go_on(inbox: Inbox, mut left: BTreeSet<ModuleId>) {
         for module in status.modules {
             // In this state, the module is still examining what the previous daemon left behind.
             let is_examining = (module.state, module.phase) == (State::Wait, Phase::Transient);
-            if is_examining || !left.remove(&module.module) || module.state != State::Stop {
-                continue;
-            }
-            let command = Command::Module { module: module.module, command: ModuleCommand::Start };
+            let due = if is_examining { None } else { left.remove(&module.module) };
+            let Some(command) = due.filter(|_| module.state == State::Stop) else { continue };
+            // `second` is refused beside a stopped peer, which is heard and so cannot be a rival.
+            let is_peer_stopped =
+                module.peers.iter().any(|it| matches!(it.state, Some((State::Stop, _))));
+            let command = if is_peer_stopped { ModuleCommand::Start } else { command };
+            let command = Command::Module { module: module.module, command };
             if let Ok(Answer::Refused(reason)) = inbox.ask(command).await {
                 warn!(module = module.name, %reason, "cannot resume the module after a restart");
             }
