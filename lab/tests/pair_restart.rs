@@ -29,6 +29,7 @@ use havre_linux::storage::descriptor_store::{self, DescriptorStoreClient};
 use crate::{
     console_support::comes_true,
     need,
+    site::until,
     support::{HolderWatch, program},
 };
 
@@ -275,7 +276,8 @@ fn offline_changes_on_the_last_primary_are_replicated_at_the_next_start() {
 /// script records its call in the file `calls`.
 const START_PRIM: &str = "#!/bin/sh\necho start >>\"$SAFEUSERVAR/calls\"\n\
     (while date >>\"$DATA/log\"; do sleep 0.1; done; echo failed >>\"$SAFEUSERVAR/calls\") \
-    >/dev/null 2>&1 &\necho $! >\"$SAFEUSERVAR/pid\"\n";
+    >/dev/null 2>&1 &\necho $! >\"$SAFEUSERVAR/pid\"\n[ ! -e \"$SAFEUSERVAR/slow\" ] || sleep 3\n";
+const PRESTART: &str = "#!/bin/sh\n[ ! -e \"$SAFEUSERVAR/slow\" ] || sleep 3\n";
 const STOP_PRIM: &str = "#!/bin/sh\n[ \"$1\" != force ] || exit 0\n\
     echo stop >>\"$SAFEUSERVAR/calls\"\nkill \"$(cat \"$SAFEUSERVAR/pid\")\"\n";
 
@@ -287,7 +289,7 @@ fn writer(data: &Path) -> ModuleSpec {
          <user><var name=\"DATA\" value=\"{0}\"/></user></service></safe>",
         data.display()
     );
-    let scripts = [("start_prim", START_PRIM), ("stop_prim", STOP_PRIM)];
+    let scripts = [("prestart", PRESTART), ("start_prim", START_PRIM), ("stop_prim", STOP_PRIM)];
     let scripts = scripts.map(|(name, text)| (name.to_owned(), text.to_owned())).to_vec();
     ModuleSpec { name: MODULE.to_owned(), userconfig, scripts }
 }
@@ -327,7 +329,8 @@ fn a_restart_by_systemd_leaves_the_application_running_and_a_stop_stops_it() {
     }
     let systemctl = |cluster: &Cluster, node: usize, verb: &str| {
         let mut command = Command::new("systemctl");
-        let mut child = cluster.spawn(node, command.args([verb, "havre"])).expect("it starts");
+        let mut child =
+            cluster.spawn(node, command.args(verb.split(' ')).arg("havre")).expect("it starts");
         assert!(child.wait().expect("it ends").success(), "systemctl {verb} on node {node}");
     };
     let reaches = |cluster: &Cluster, node, state| {
@@ -365,6 +368,18 @@ fn a_restart_by_systemd_leaves_the_application_running_and_a_stop_stops_it() {
     reaches(&cluster, 1, State::Alone);
     systemctl(&cluster, 0, "start");
     reaches(&cluster, 0, State::Stop);
+
+    // A restart waits for a `prim` that has no role yet, and may become a stop meanwhile.
+    cluster.command(1, MODULE, ModuleCommand::Stop).expect("it runs");
+    reaches(&cluster, 1, State::Stop);
+    fs::write(place.join("slow"), "").expect("writes");
+    cluster
+        .command(0, MODULE, ModuleCommand::Prim { full_resync: false, force: false })
+        .expect("it is stopped");
+    systemctl(&cluster, 0, "restart --no-block");
+    until(|| (read("calls") == "start\nstop\nstart\n").then_some(()), || read("calls"));
+    systemctl(&cluster, 0, "stop");
+    assert_eq!(read("calls"), "start\nstop\nstart\nstop\n");
 }
 
 #[test]

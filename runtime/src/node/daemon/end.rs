@@ -39,6 +39,9 @@ pub const STOP_TIMEOUT: Duration = Duration::from_secs(900);
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The interval at which the modules' states are polled.
 const STOP_POLL: Duration = Duration::from_millis(50);
+/// After an exit of this length, the daemon asks again whether it is being restarted, because an
+/// administrator may have turned the restart into a stop.
+const RECHECK_AFTER: Duration = Duration::from_secs(1);
 /// The least time between two commands to stop the same module.
 const STOP_AGAIN: Duration = Duration::from_secs(1);
 /// The name of the record that identifies the machine's boot. A daemon removes this record if it
@@ -131,13 +134,15 @@ pub(super) async fn end<P: Platform>(
     log: &LogHandle,
 ) -> EndedModules {
     let work = async {
-        let replaced = platform.is_replaced().await;
-        let left = if replaced { serving(platform, inbox, modules).await } else { Vec::new() };
-        let cause = if replaced { RESTART_CAUSE } else { STOP_CAUSE };
-        let explain = |module: &str| {
-            log.write(module, LogEntry::of_text(EventLevel::Event, "havre", cause));
-        };
-        let stopped = stop(inbox, &left, explain).await;
+        let mut replaced = platform.is_replaced().await;
+        let begun = tokio::time::Instant::now();
+        let mut left = if replaced { serving(platform, inbox, modules).await } else { Vec::new() };
+        let mut stopped =
+            stop(inbox, &left, log, if replaced { RESTART_CAUSE } else { STOP_CAUSE }).await;
+        if replaced && begun.elapsed() > RECHECK_AFTER && !platform.is_replaced().await {
+            (replaced, left) = (false, Vec::new());
+            stopped.extend(stop(inbox, &left, log, STOP_CAUSE).await);
+        }
         info!(replaced, ?left, ?stopped, "the daemon is exiting");
         EndedModules { replaced, stopped, left }
     };
@@ -166,7 +171,10 @@ async fn serving<P: Platform>(
             .iter()
             .filter(can_keep_running)
             .partition(|status| status.phase == Phase::Ready);
-        if others.is_empty() || begun.elapsed() > SETTLE_TIMEOUT {
+        // The next daemon would not know of a `prim` that is still choosing its role.
+        let chooses = |it: &ModuleStatus| (it.state, it.phase) == (State::Wait, Phase::Transient);
+        let is_settled = others.is_empty() && !status.modules.iter().any(chooses);
+        if is_settled || begun.elapsed() > SETTLE_TIMEOUT {
             return ready.into_iter().map(|status| status.module).collect();
         }
         tokio::time::sleep(STOP_POLL).await;
@@ -174,10 +182,10 @@ async fn serving<P: Platform>(
     Vec::new()
 }
 
-/// Stops every module that is not in `left`, and returns those that were running. `explain` is
-/// called with each module's name before the module is stopped. A module that comes to rest in
-/// another state is stopped again, because a start may have followed the first command.
-async fn stop(inbox: &Inbox, left: &[ModuleId], explain: impl Fn(&str)) -> Vec<ModuleId> {
+/// Stops every module that is not in `left`, and returns those that were running. `cause` is logged
+/// before a module is stopped. A module that comes to rest in another state is stopped again,
+/// because a start may have followed the first command.
+async fn stop(inbox: &Inbox, left: &[ModuleId], log: &LogHandle, cause: &str) -> Vec<ModuleId> {
     let runs = |module: &&ModuleStatus| !module.stays_stopped() && !left.contains(&module.module);
     let mut asked = BTreeMap::<ModuleId, tokio::time::Instant>::new();
     let stopped = async {
@@ -186,7 +194,9 @@ async fn stop(inbox: &Inbox, left: &[ModuleId], explain: impl Fn(&str)) -> Vec<M
         {
             for ModuleStatus { module, name, phase, .. } in status.modules.iter().filter(runs) {
                 match asked.get(module) {
-                    None => explain(name),
+                    None => {
+                        _ = log.write(name, LogEntry::of_text(EventLevel::Event, "havre", cause))
+                    }
                     Some(at) if *phase == Phase::Transient || at.elapsed() < STOP_AGAIN => continue,
                     Some(_) => {}
                 }
