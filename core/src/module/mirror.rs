@@ -316,12 +316,11 @@ const SWAP_LIMIT: Duration = Duration::from_secs(20);
 
 impl Mirror {
     pub fn new(settings: MirrorSettings, beginning: &ModuleStart, rng: Rng, now: Instant) -> Self {
-        let record_writer = RecordWriter::new(settings.module, beginning.saved.record.clone());
-        let other_witness = beginning.saved.record.unfinished.other_witness;
-        let ops = CommandNumbers::new(settings.module, beginning.last_number);
+        let (record, module) = (&beginning.saved.record, settings.module);
+        let (owed, ops) = (record.unfinished, CommandNumbers::new(module, beginning.last_number));
         Self {
             mode: MirrorMode::Fencing { from: State::Stop },
-            runner: ProcedureRunner::new(record_writer, ops, now),
+            runner: ProcedureRunner::new(RecordWriter::new(module, record.clone()), ops, now),
             search: RoleSearch::default(),
             following: Following::default(),
             admission: Admission::default(),
@@ -329,8 +328,8 @@ impl Mirror {
             peer: MirrorPeer::default(),
             leaving: None,
             fencing: BTreeSet::new(),
-            full_resync: beginning.saved.record.unfinished.full_resync,
-            is_second_requested: beginning.saved.record.unfinished.is_second_requested,
+            full_resync: owed.full_resync,
+            is_second_requested: owed.is_second_requested,
             was_primary_at_start: false,
             outdated: false,
             unfit: false,
@@ -360,14 +359,14 @@ impl Mirror {
             blockable: BTreeMap::new(),
             stop_goal: None,
             leaving_is_forced: false,
-            is_stop_owed: beginning.saved.record.unfinished.stop,
+            is_stop_owed: owed.stop,
             promotion: PromotionStage::None,
             deferred: None,
-            failback: beginning.saved.record.unfinished.failback.then(|| Failback::owed(now)),
+            failback: owed.failback.then(|| Failback::owed(now)),
             is_second_attempt: false,
             hands_back: false,
             is_shut_down: false,
-            takeover_failure: beginning.saved.record.takeover_failure.clone(),
+            takeover_failure: record.takeover_failure.clone(),
             after_failure: FailureSequel::Nothing,
             is_on_probation: beginning.saved.checks.probation.is_some(),
             application_health: ApplicationHealth::Good,
@@ -377,7 +376,7 @@ impl Mirror {
             restraint: MirrorRestraint::default(),
             retirement: WitnessRetirement::None,
             relinking: Relinking::None,
-            reach: NetworkReach { other_witness, ..NetworkReach::default() },
+            reach: NetworkReach { other_witness: owed.other_witness, ..NetworkReach::default() },
             clients: ReachComparison::default(),
             placement: placement::PlacementTimes::INITIAL,
             idle_until: None,

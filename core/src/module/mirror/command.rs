@@ -138,8 +138,8 @@ impl Mirror {
             && self.runner.sequence.as_ref().is_some_and(stops)
     }
 
-    /// Notes the part of an administrator's command that must outlast the daemon. A `prim` does not,
-    /// because the peer may have run the application by the time that this node returns.
+    /// Notes the part of an administrator's command that must outlast the daemon. A `prim` does
+    /// not, because the peer may have run the application by the time that this node returns.
     fn note_requested_role(&mut self, command: ModuleCommand) {
         if command != ModuleCommand::Shutdown {
             self.is_second_requested = matches!(command, ModuleCommand::Second { .. });

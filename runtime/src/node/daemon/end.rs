@@ -195,7 +195,7 @@ async fn stop(inbox: &Inbox, left: &[ModuleId], log: &LogHandle, cause: &str) ->
             for ModuleStatus { module, name, phase, .. } in status.modules.iter().filter(runs) {
                 match asked.get(module) {
                     None => {
-                        _ = log.write(name, LogEntry::of_text(EventLevel::Event, "havre", cause))
+                        log.write(name, LogEntry::of_text(EventLevel::Event, "havre", cause));
                     }
                     Some(at) if *phase == Phase::Transient || at.elapsed() < STOP_AGAIN => continue,
                     Some(_) => {}
