@@ -283,6 +283,32 @@ fn a_daemon_exits_although_its_module_is_started_meanwhile() {
 }
 
 #[test]
+fn a_copy_is_quarantined_if_second_with_fullsync_is_overruled() {
+    need::root();
+    let mut site = OperatedCluster::build(|place| {
+        two_nodes(&place.join("data"), vec![mirror(&place.join("data"), &[])])
+    });
+    (0..2).for_each(|node| site.start(node));
+    site.commands(0, "prim -m db");
+    site.commands(1, "second -m db");
+    site.whole("db");
+    let file = site.path("data/marker").display().to_string();
+    site.shell(0, &format!("echo good >{file} && sync {file}"));
+    site.stop(1);
+    site.reaches(0, "db", &[State::Alone]);
+    site.commands(0, "stop -m db");
+    site.reaches(0, "db", &[State::Stop]);
+    site.shell(0, &format!("echo damaged >{file}"));
+    until(|| (!site.status(0, "db").peers[0].alive).then_some(()), || site.log(0, "db"));
+    site.commands(0, "second --fullsync -m db");
+    site.start(1);
+    site.commands(1, "start -m db");
+    assert_eq!(site.whole("db"), 0);
+    let search = format!("grep -rx good {} || true", site.path("data/.havre").display());
+    assert!(site.shell(1, &search).contains("marker"), "{}", site.log(1, "db"));
+}
+
+#[test]
 fn a_stop_overrules_the_start_that_ends_a_change_of_settings() {
     let site = short_lived_on_node2("600", "alone");
     let stopping = begin_endless_change(&site, 1);

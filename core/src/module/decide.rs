@@ -371,8 +371,11 @@ fn beside_primary(view: &RoleFacts<'_>, summary: &MirrorSummary) -> Decision {
     match compare(view.lineage, &summary.lineage) {
         Relation::Same => Follow { generation, quarantine_as: None },
         Relation::RemoteNewer => {
+            // A primary that wants a full resync may have had to overrule `second --fullsync`. An
+            // administrator has then doubted the data that will replace these.
             let is_at_risk = view.replicated
                 && (may_hold_unreplicated(view.lineage, &summary.lineage)
+                    || summary.full_resync
                     || summary.has_damaged_data());
             let restore = summary.lineage.unknown_to(view.lineage).find(|it| it.is_restore());
             Follow { generation, quarantine_as: restore.or(is_at_risk.then_some(generation)) }
