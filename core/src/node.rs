@@ -46,6 +46,16 @@ pub struct NodeConfig {
     pub modules: BTreeMap<ModuleId, ModuleSetup>,
 }
 
+/// What preceded the start of a daemon.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, serde::Serialize, serde::Deserialize)]
+pub enum DaemonOrigin {
+    /// The machine has booted, or the previous daemon was stopped. `boot=` decides what starts.
+    #[default]
+    Boot,
+    /// The previous daemon was restarted or has crashed, so every module that ran continues too.
+    Restart,
+}
+
 /// The complete state of one node, including its modules.
 #[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
 pub struct Node {
@@ -75,6 +85,7 @@ pub struct Node {
     summaries: Vec<MirrorSummary>,
     farms: Vec<FarmSummary>,
     restraint: NodeRestraint,
+    origin: DaemonOrigin,
 }
 
 impl Node {
@@ -101,7 +112,13 @@ impl Node {
             summaries: Vec::new(),
             farms: Vec::new(),
             restraint: NodeRestraint::default(),
+            origin: DaemonOrigin::Boot,
         }
+    }
+
+    #[must_use]
+    pub fn after(self, origin: DaemonOrigin) -> Self {
+        Self { origin, ..self }
     }
 
     pub fn status(&self, now: Instant) -> NodeStatus {
@@ -137,13 +154,16 @@ impl Node {
         for id in ids {
             let saved_module = saved.of(id);
             let service = &self.config.modules[&id].config.service;
+            let continues =
+                self.origin == DaemonOrigin::Restart && saved_module.record.shall_continue();
             let starts = match service.boot {
+                _ if continues => true,
                 BootPolicy::On => true,
                 BootPolicy::Auto => saved_module.record.shall_continue(),
                 BootPolicy::Off => false,
                 BootPolicy::Ignore => saved_module.checks.switches.boot.unwrap_or(false),
             };
-            let delayed = starts && !service.boot_delay.is_zero();
+            let delayed = starts && !continues && !service.boot_delay.is_zero();
             if delayed {
                 self.boots.insert(id, now + service.boot_delay);
             }

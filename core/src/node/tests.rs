@@ -6,7 +6,8 @@ use super::*;
 use crate::{
     checks_record::ChecksRecord,
     config,
-    effect::{ModuleCommand, Outcome},
+    effect::{ModuleCommand, ModuleRecord, Outcome},
+    event::ModuleAction,
     wire::message::Claim,
 };
 
@@ -25,15 +26,18 @@ fn node() -> Node {
     node_with(SavedState::default())
 }
 
-fn node_with(saved: SavedState) -> Node {
+fn unbooted() -> Node {
     let file = Path::new("test.xml");
     let cluster = config::cluster::parse(file, CLUSTER).expect("the cluster is correct").value;
     let module = config::module::parse(file, MODULE, &cluster, &BTreeMap::new());
     let config = module.expect("the module is correct").value;
     let setup = ModuleSetup { name: "app".into(), signature: 7, config };
     let modules = BTreeMap::from([(M, setup)]);
-    let mut node = Node::new(NodeConfig { cluster, node: NodeId(0), modules }, Rng::new(1));
-    let mut out = Out::new();
+    Node::new(NodeConfig { cluster, node: NodeId(0), modules }, Rng::new(1))
+}
+
+fn node_with(saved: SavedState) -> Node {
+    let (mut node, mut out) = (unbooted(), Out::new());
     node.handle(now(0), NodeInput::Booted { incarnation: RUN, saved }, &mut out);
     complete(&mut node, out.drain().collect(), now(0));
     node
@@ -104,6 +108,32 @@ fn a_mirror_ignores_heartbeats_and_claims_from_other_pairs() {
 
     receive_heartbeats(&mut node, NodeId(1), now(40));
     assert!(peer(&node).alive);
+}
+
+#[test]
+fn a_module_that_does_not_start_at_boot_continues_in_its_role_after_a_restart() {
+    let mut record = ModuleRecord { started: true, ..ModuleRecord::blank() };
+    record.unfinished.is_second_requested = true;
+    let saved = SavedState { modules: BTreeMap::from([(M, record)]), ..SavedState::default() };
+    for (origin, expected) in
+        [(DaemonOrigin::Boot, None), (DaemonOrigin::Restart, Some(ModuleAction::Second))]
+    {
+        let (mut node, mut out) = (unbooted().after(origin), Out::new());
+        node.handle(now(0), NodeInput::Booted { incarnation: RUN, saved: saved.clone() }, &mut out);
+        let (mut effects, mut called) = (Vec::from_iter(out.drain()), None);
+        while !effects.is_empty() {
+            called = called.or_else(|| {
+                effects.iter().find_map(|effect| match effect {
+                    Effect::Notify(Event {
+                        kind: EventKind::ActionCalled { action, .. }, ..
+                    }) => Some(*action),
+                    _ => None,
+                })
+            });
+            effects = complete(&mut node, effects, now(0));
+        }
+        assert_eq!(called, expected, "{origin:?}");
+    }
 }
 
 #[test]

@@ -214,9 +214,6 @@ async fn serve<P: Platform>(platform: &P, state_dir: &Path, ports: Ports) -> Res
     let neighbours = services::neighbours(&membership, ports)?;
     layout::retire_moved_modules(state_dir, &membership)?;
 
-    let machine = platform.machine_start();
-    let left = machine.as_ref().map(|machine| end::left_by_earlier(state_dir, machine));
-    let left = left.transpose()?.unwrap_or_default();
     let started = start_agent(
         platform,
         state_dir,
@@ -225,8 +222,7 @@ async fn serve<P: Platform>(platform: &P, state_dir: &Path, ports: Ports) -> Res
         InboxEnds { inbox: &inbox, letters },
     );
     let StartedAgent { mut agent, log, mut live } = started.await?;
-    machine.iter().for_each(|machine| end::begin(state_dir, machine));
-    let resuming = tokio::task::spawn_local(end::go_on(inbox.clone(), left));
+    platform.machine_start().iter().for_each(|machine| end::begin(state_dir, machine));
     tokio::task::spawn_local(health::keep(board, inbox.clone()));
     let reporter = live.reporter.clone();
     tokio::task::spawn_local(recheck::keep(state_dir.to_owned(), inbox.clone(), reporter));
@@ -264,7 +260,6 @@ async fn serve<P: Platform>(platform: &P, state_dir: &Path, ports: Ports) -> Res
         ended = &mut agent => return agent_ended(ended),
         () = attend(platform, reloads, requests, &mut live, &mut services) => {}
     }
-    resuming.abort();
     let end = end::end(platform, &inbox, &live.modules, &log).await;
     if !end.left.is_empty() {
         end::note(platform, state_dir, &end).await;
@@ -318,6 +313,7 @@ async fn start_agent<P: Platform>(
     let config = membership.config();
     let modules = ModuleFolders::of(state_dir).active(config)?;
     let run = next_run(state_dir, membership.run_floor())?;
+    let origin = end::origin(state_dir, platform.machine_start().as_deref())?;
     let seed = u64::from_be_bytes(cluster::random()?);
     let incarnation = Incarnation(u64::from_be_bytes(cluster::random()?));
     let hosts = HostNames::remembered(&state_dir.join("names"));
@@ -360,7 +356,7 @@ async fn start_agent<P: Platform>(
     let journal = Some(InputJournal::begin(state_dir)?);
     let agent_config = AgentConfig { incarnation, peers, sealer, journal };
     let restraint = membership.layout_record().boot_restraint(modules.keys().copied());
-    let node = Node::new(node_config, Rng::new(seed)).restrained(restraint);
+    let node = Node::new(node_config, Rng::new(seed)).restrained(restraint).after(origin);
     let agent =
         tokio::task::spawn_local(agent::run(node, net, Rc::clone(&os), agent_config, letters));
     let live = RunningModules {

@@ -15,7 +15,7 @@ use havre_core::{
     ids::{Incarnation, ModuleId, NodeId},
     machine::Out,
     module::ModuleSetup,
-    node::{Node, NodeConfig},
+    node::{DaemonOrigin, Node, NodeConfig},
     quorum::witness::Witness,
     replication::source::CHECKPOINT_PERIOD,
     rng::Rng,
@@ -97,8 +97,10 @@ impl DirectEngine<'_> {
         if machine.os.distrusts_cache {
             volume.distrust_cache();
         }
+        let origin = std::mem::replace(&mut machine.os.daemon_origin, DaemonOrigin::Restart);
+        let node = Node::new(changed.unwrap_or(config), Rng::new(secret));
         machine.daemon = Daemon::Node(Box::new(NodeDaemon {
-            node: Node::new(changed.unwrap_or(config), Rng::new(secret)).restrained(restraint),
+            node: node.restrained(restraint).after(origin),
             out: Out::new(),
             volume,
             volume_out: Out::new(),

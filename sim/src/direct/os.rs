@@ -8,6 +8,7 @@ use havre_core::{
     filter::{FilterRequest, FilterTable},
     ids::{ModuleId, OpId},
     module::script::DAMAGED_DATA,
+    node::DaemonOrigin,
     time::Instant,
 };
 
@@ -65,6 +66,8 @@ pub(super) struct SimulatedSystem {
     /// Whether a flush has failed since boot. A real node keeps this flag in `/run`, so a power cut
     /// clears it.
     pub(super) distrusts_cache: bool,
+    /// What precedes the next start of a daemon.
+    pub(super) daemon_origin: DaemonOrigin,
     /// The table that filters packets to the virtual IPs. Without a table, no packet is accepted.
     pub(super) filter: Option<Box<FilterTable>>,
     /// The time at which the last filter request completes. Filter requests run one after the

@@ -14,9 +14,10 @@
 use std::{collections::BTreeMap, path::Path, time::Duration};
 
 use havre_core::{
-    effect::{Answer, Command, ModuleCommand, Record, SavedState, UnfinishedWork},
+    effect::{Answer, Command, ModuleCommand, Record, SavedState},
     event::EventLevel,
     ids::ModuleId,
+    node::DaemonOrigin,
     status::{ModuleStatus, Phase, State},
 };
 use tracing::{info, warn};
@@ -34,8 +35,7 @@ use crate::{
 /// timeouts, of 300 s each by default. The service manager's unit allows more time than this.
 pub const STOP_TIMEOUT: Duration = Duration::from_secs(900);
 /// If an application is still starting, the exiting daemon waits this long for it to become ready,
-/// so that it can be left running. The next daemon waits equally long for the modules' states to
-/// settle.
+/// so that it can be left running.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The interval at which the modules' states are polled.
 const STOP_POLL: Duration = Duration::from_millis(50);
@@ -65,28 +65,15 @@ pub(super) struct EndedModules {
     pub(super) left: Vec<ModuleId>,
 }
 
-/// Returns the modules that were running when the previous daemon exited. These modules must keep
-/// running, and each has the command that starts it. There are none if the machine has rebooted.
+/// Returns what preceded this daemon. `machine` identifies the machine's boot, if that is possible.
 ///
 /// # Errors
-/// The records cannot be read.
-pub(super) fn left_by_earlier(
-    state_dir: &Path,
-    machine: &str,
-) -> Result<BTreeMap<ModuleId, ModuleCommand>, StoreError> {
-    let found = Store::open(state_dir.join("records"))?.read(RUN);
+/// The folder of the records cannot be opened.
+pub(super) fn origin(state_dir: &Path, machine: Option<&str>) -> Result<DaemonOrigin, StoreError> {
     // Treat a damaged record as missing.
-    if !found.is_ok_and(|found| found.as_deref() == Some(machine.as_bytes())) {
-        return Ok(BTreeMap::new());
-    }
-    let (SavedState { modules, .. }, _) = ModuleRecords::open(state_dir)?.load()?;
-    let started = modules.into_iter().filter(|(_, record)| record.shall_continue());
-    let command =
-        |UnfinishedWork { is_second_requested, full_resync, .. }| match is_second_requested {
-            true => ModuleCommand::Second { full_resync },
-            false => ModuleCommand::Start,
-        };
-    Ok(started.map(|(module, record)| (module, command(record.unfinished))).collect())
+    let found = Store::open(state_dir.join("records"))?.read(RUN).ok().flatten();
+    let is_same_boot = machine.is_some_and(|it| found.as_deref() == Some(it.as_bytes()));
+    Ok(if is_same_boot { DaemonOrigin::Restart } else { DaemonOrigin::Boot })
 }
 
 /// Records that a daemon has run since the machine booted. It is called only after the agent has
@@ -96,32 +83,6 @@ pub(super) fn begin(state_dir: &Path, machine: &str) {
     if let Err(error) = store.and_then(|store| store.write(RUN, machine.as_bytes())) {
         warn!(%error, "cannot record that the daemon has run since boot: a restarted daemon \
             starts only the modules that are set to start at boot");
-    }
-}
-
-/// Starts the modules that ran under the previous daemon (`left`). A module is skipped if it is
-/// still running or if it starts automatically.
-pub(super) async fn go_on(inbox: Inbox, mut left: BTreeMap<ModuleId, ModuleCommand>) {
-    let begun = tokio::time::Instant::now();
-    while !left.is_empty()
-        && begun.elapsed() < SETTLE_TIMEOUT
-        && let Ok(status) = inbox.status().await
-    {
-        for module in status.modules {
-            // In this state, the module is still examining what the previous daemon left behind.
-            let is_examining = (module.state, module.phase) == (State::Wait, Phase::Transient);
-            let due = if is_examining { None } else { left.remove(&module.module) };
-            let Some(command) = due.filter(|_| module.state == State::Stop) else { continue };
-            // `second` is refused beside a stopped peer, which is heard and so cannot be a rival.
-            let is_peer_stopped =
-                module.peers.iter().any(|it| matches!(it.state, Some((State::Stop, _))));
-            let command = if is_peer_stopped { ModuleCommand::Start } else { command };
-            let command = Command::Module { module: module.module, command };
-            if let Ok(Answer::Refused(reason)) = inbox.ask(command).await {
-                warn!(module = module.name, %reason, "cannot resume the module after a restart");
-            }
-        }
-        tokio::time::sleep(STOP_POLL).await;
     }
 }
 
