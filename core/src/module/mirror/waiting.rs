@@ -1,6 +1,8 @@
 //! The behaviour of a mirror in the state WAIT: it examines the state of both nodes and chooses a
 //! role.
 
+use std::time::Duration;
+
 use super::{
     EVALUATE_PERIOD, Mirror, MirrorAction, MirrorMode, MirrorRecordPurpose,
     trouble::SLOW_RETRY_PERIOD,
@@ -25,6 +27,9 @@ use crate::{
 /// If the peer has priority, a node waits this many heartbeat timeouts for the peer to become
 /// primary.
 const WAIT_LIMIT: u32 = 4;
+/// The last primary may start without its stopped peer for this long after it last heard that peer.
+/// The time covers a change of settings. Later, the peer may have been given `prim` behind a cut.
+const OUTLIVING_LIMIT: Duration = Duration::from_mins(10);
 
 impl Mirror {
     fn decision(&self, now: Instant) -> Decision {
@@ -78,7 +83,8 @@ impl Mirror {
                 && now >= self.runner.since + self.settings.timeout * WAIT_LIMIT,
             lost_primary_in_sync: self.search.lost_primary_in_sync
                 || self.has_yielded_in_vain()
-                || self.may_outlive_stopped_peer(),
+                || self.may_outlive_stopped_peer()
+                    && self.search.discovering_until < self.peer.heard_at + OUTLIVING_LIMIT,
         });
         match self.restrained(self.limit_to_possible(decision)) {
             // Insert the module's name, so that users can copy the commands in the message.
