@@ -4,7 +4,7 @@
 //! The decision compares the lineages of the two copies of the data. A lineage is the history of a
 //! copy, as a list of generations (see [`crate::generation`]).
 
-use std::cmp::Ordering;
+use std::cmp::{Ordering, Reverse};
 
 use crate::{
     generation::{CopyState, Generation, Lineage, Origin, Relation, compare},
@@ -274,9 +274,14 @@ pub(super) fn prevails(one: &Lineage, other: &Lineage, policy: PolicyKind) -> bo
 /// Chooses between two equal copies. A started node wins over a stopped node. If both nodes are
 /// started, the last primary wins, and the lower node id breaks a tie.
 fn by_rank(view: &RoleFacts<'_>, summary: &MirrorSummary) -> PrimaryChoice {
-    let mine = (!summary.started, view.was_primary, view.node < view.peer);
-    let theirs = (false, summary.was_primary, view.peer < view.node);
-    if mine > theirs { PrimaryChoice::Mine } else { PrimaryChoice::TheirTurn }
+    let is_mine = !summary.started
+        || rank(view.was_primary, view.node) > rank(summary.was_primary, view.peer);
+    if is_mine { PrimaryChoice::Mine } else { PrimaryChoice::TheirTurn }
+}
+
+/// Returns the priority of a started node whose peer has an equal copy.
+pub(super) fn rank(was_primary: bool, node: NodeId) -> (bool, Reverse<NodeId>) {
+    (was_primary, Reverse(node))
 }
 
 fn usable(lineage: &Lineage) -> bool {

@@ -155,12 +155,10 @@ pub struct RecordWriter<P> {
     durable: ModuleRecord,
     queue: VecDeque<(Vec<RecordChange>, P)>,
     flight: Option<RecordWrite<P>>,
-    /// Values that are included in every write. If one write fails, the next write still stores
-    /// them.
-    reminders: (TakeoverFailure, UnfinishedWork),
-    /// The record of the last write, if that write has failed to store something for the next
-    /// daemon. The next write stores it instead.
-    unstored: Option<ModuleRecord>,
+    /// The latest instructions for the next daemon. Every write includes them.
+    instructions: ModuleRecord,
+    /// Whether a write has failed to store the instructions, and none has succeeded since.
+    is_unstored: bool,
 }
 
 /// Returns `record` with everything that `source` tells the next daemon. Nothing else outlasts a
@@ -178,16 +176,17 @@ fn with_instructions_of(record: &ModuleRecord, source: &ModuleRecord) -> ModuleR
 
 impl<P: Clone> RecordWriter<P> {
     pub fn new(module: ModuleId, durable: ModuleRecord) -> Self {
-        let reminders = (durable.takeover_failure.clone(), durable.unfinished);
-        Self { module, durable, queue: VecDeque::new(), flight: None, reminders, unstored: None }
+        let (instructions, queue) = (durable.clone(), VecDeque::new());
+        Self { module, durable, queue, flight: None, instructions, is_unstored: false }
     }
 
     /// Sets the takeover failure and the unfinished work, which are included in every later write.
     /// Returns whether either value changed.
     pub fn remind(&mut self, failure: &TakeoverFailure, unfinished: UnfinishedWork) -> bool {
-        let is_new = (&self.reminders.0, self.reminders.1) != (failure, unfinished);
+        let known = &mut self.instructions;
+        let is_new = (&known.takeover_failure, known.unfinished) != (failure, unfinished);
         if is_new {
-            self.reminders = (failure.clone(), unfinished);
+            (known.takeover_failure, known.unfinished) = (failure.clone(), unfinished);
         }
         is_new
     }
@@ -216,12 +215,12 @@ impl<P: Clone> RecordWriter<P> {
 
     /// Returns whether a change is not durable yet, and will be written.
     pub fn is_recording(&self) -> bool {
-        self.flight.is_some() || self.unstored.is_some()
+        self.flight.is_some() || self.is_unstored
     }
 
     /// Returns whether a failed write must be repeated, because no other write follows it.
     pub fn is_behind(&self) -> bool {
-        self.flight.is_none() && self.unstored.is_some()
+        self.flight.is_none() && self.is_unstored
     }
 
     /// Returns whether any pending change moves the copy to another generation.
@@ -268,12 +267,11 @@ impl<P: Clone> RecordWriter<P> {
             return;
         }
         let Some((changes, purpose)) = self.queue.pop_front() else { return };
-        let latest = self.unstored.as_ref().unwrap_or(&self.durable);
-        let mut record = with_instructions_of(&self.durable, latest);
+        let mut record = with_instructions_of(&self.durable, &self.instructions);
         for change in &changes {
             change.apply(&mut record);
         }
-        (record.takeover_failure, record.unfinished) = self.reminders.clone();
+        self.instructions = record.clone();
         let op = ops.take();
         let saved = Record::Module { module: self.module, record: record.clone() };
         out.push(Effect::Persist { op, record: saved }.into());
@@ -291,11 +289,9 @@ impl<P: Clone> RecordWriter<P> {
     ) -> Option<P> {
         let flight = self.flight.take_if(|f| f.op == op)?;
         if ok {
-            (self.durable, self.unstored) = (flight.record, None);
-        } else if self.unstored.is_some()
-            || with_instructions_of(&self.durable, &flight.record) != self.durable
-        {
-            self.unstored = Some(flight.record);
+            (self.durable, self.is_unstored) = (flight.record, false);
+        } else {
+            self.is_unstored |= with_instructions_of(&self.durable, &flight.record) != self.durable;
         }
         self.start(ops, out);
         Some(flight.purpose)

@@ -12,7 +12,7 @@ use crate::{
     generation::{CopyState, Relation, compare},
     machine::Out,
     module::{
-        decide::{Decision, RoleFacts, decide},
+        decide::{Decision, RoleFacts, decide, rank},
         procedure::StopGoal,
         record::RecordChange,
         runner::ModuleKind,
@@ -135,8 +135,7 @@ impl Mirror {
         let goes_first = |it: &MirrorSummary| {
             it.lineage.copy == CopyState::Consistent
                 && compare(&record.lineage, &it.lineage) == Relation::Same
-                && (it.was_primary, settings.peer < settings.node)
-                    > (record.was_primary, settings.node < settings.peer)
+                && rank(it.was_primary, settings.peer) > rank(record.was_primary, settings.node)
         };
         settings.procedure_options.replicated
             && settings.policy != PolicyKind::Lease
