@@ -295,24 +295,24 @@ fn writer(data: &Path) -> ModuleSpec {
 }
 
 /// Returns the packaged systemd unit, adapted to the program and paths of this test. Settings that
-/// refer to other units or to the host's directories are removed.
-fn unit(state: &Path) -> String {
+/// refer to other units or to the host's directories are removed. `tools` comes first in `PATH`.
+fn unit(state: &Path, tools: &Path) -> String {
     let path = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("../runtime-linux/packaging/systemd/havre.service");
     let text = fs::read_to_string(path).expect("it is packaged");
     let text = text.replace("/usr/bin/havre", &program().display().to_string());
     let text = text.replace("/var/lib/havre", &state.display().to_string());
     let text = text.replace("[Unit]", "[Unit]\nDefaultDependencies=no");
+    let path = format!("[Service]\nEnvironment=PATH={}:/usr/sbin:/usr/bin:/bin", tools.display());
+    let text = text.replace("[Service]", &path);
     let foreign = ["StateDirectory", "After=", "Wants="];
     let lines = text.lines().filter(|line| !foreign.iter().any(|word| line.starts_with(word)));
     lines.map(|line| format!("{line}\n")).collect()
 }
 
-#[test]
-fn a_restart_by_systemd_leaves_the_application_running_and_a_stop_stops_it() {
-    need::systemd();
-    let directory = tempfile::tempdir().expect("a temporary directory");
-    let data = directory.path().join("data");
+/// Builds two nodes whose daemons systemd can start.
+fn under_systemd(directory: &Path, tools: &Path) -> Cluster {
+    let data = directory.join("data");
     fs::create_dir(&data).expect("a new directory");
     let spec = ClusterSpec {
         nodes: vec!["a".to_owned(), "b".to_owned()],
@@ -321,12 +321,21 @@ fn a_restart_by_systemd_leaves_the_application_running_and_a_stop_stops_it() {
         modules: vec![writer(&data)],
         ..ClusterSpec::default()
     };
-    let program = program();
-    let mut cluster = Cluster::build(directory.path(), program, spec).expect("a cluster");
+    let mut cluster = Cluster::build(directory, program(), spec).expect("a cluster");
     for node in [0, 1] {
-        let units = [("havre.service".to_owned(), unit(&cluster.state_dir(node)))];
+        let unit = unit(&cluster.state_dir(node), tools);
+        let units = [("havre.service".to_owned(), unit)];
         cluster.lab_mut().machine_mut(node).start_services(&units).expect("systemd starts");
     }
+    cluster
+}
+
+#[test]
+fn a_restart_by_systemd_leaves_the_application_running_and_a_stop_stops_it() {
+    need::systemd();
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let broken_tools = directory.path().join("broken");
+    let cluster = under_systemd(directory.path(), &broken_tools);
     let systemctl = |cluster: &Cluster, node: usize, verb: &str| {
         let mut command = Command::new("systemctl");
         let mut child =
@@ -363,6 +372,13 @@ fn a_restart_by_systemd_leaves_the_application_running_and_a_stop_stops_it() {
         reaches(&cluster, 0, State::Prim);
         assert_eq!((read("calls").as_str(), read("pid")), ("start\n", pid.clone()), "node {node}");
     }
+    // The module also resumes if the daemon cannot learn why it must exit.
+    fs::create_dir(&broken_tools).expect("a new directory");
+    std::os::unix::fs::symlink("/bin/false", broken_tools.join("systemctl")).expect("links");
+    systemctl(&cluster, 1, "restart");
+    fs::remove_dir_all(&broken_tools).expect("it exists");
+    reaches(&cluster, 1, State::Second);
+    reaches(&cluster, 0, State::Prim);
     systemctl(&cluster, 0, "stop");
     assert_eq!(read("calls"), "start\nstop\n");
     reaches(&cluster, 1, State::Alone);

@@ -22,7 +22,7 @@ use havre_core::{
 use havre_runtime::{
     events::trace,
     node::{
-        daemon::{ConsoleContext, DaemonContext, Platform, Ports, RunningConsole},
+        daemon::{ConsoleContext, DaemonContext, ExitPurpose, Platform, Ports, RunningConsole},
         server::ServerOs,
     },
     volume::path::DataPathOpener,
@@ -136,9 +136,10 @@ impl Platform for LinuxPlatform {
         self.log_failure(self.service.stopping());
     }
 
-    async fn is_replaced(&self) -> bool {
+    async fn exit_purpose(&self) -> ExitPurpose {
         let service = Arc::clone(&self.service);
-        tokio::task::spawn_blocking(move || service.restarts()).await.unwrap_or(false)
+        let asked = tokio::task::spawn_blocking(move || service.exit_purpose());
+        asked.await.unwrap_or(ExitPurpose::Unknown)
     }
 
     fn outlives(&self, config: &ModuleConfig) -> bool {

@@ -19,6 +19,7 @@ use std::{
     time::Duration,
 };
 
+use havre_runtime::node::daemon::ExitPurpose;
 use tracing::warn;
 
 pub(crate) use self::systemctl::{answer, systemctl};
@@ -85,22 +86,19 @@ impl ServiceManager {
         self.send(&format!("EXTEND_TIMEOUT_USEC={}", MORE_TIME.as_micros()))
     }
 
-    /// Returns whether the service manager is stopping the daemon only to restart it. Blocks for at
-    /// most a few seconds, and returns `false` if there is no reply.
-    pub fn restarts(&self) -> bool {
+    /// Returns why the service manager is stopping the daemon. Blocks for at most a few seconds.
+    pub fn exit_purpose(&self) -> ExitPurpose {
         if self.socket.is_none() {
-            return false;
+            return ExitPurpose::Stop;
         }
         let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
         let unit = unit_in(&groups).unwrap_or(UNIT);
         match systemctl(&["list-jobs", "--no-legend", "--plain", "--full"], ANSWER_LIMIT) {
-            Ok(jobs) => is_restarted(unit, &jobs),
+            Ok(jobs) if is_restarted(unit, &jobs) => ExitPurpose::Restart,
+            Ok(_) => ExitPurpose::Stop,
             Err(error) => {
-                warn!(
-                    %error,
-                    "cannot tell whether the daemon is being restarted: stopping its modules"
-                );
-                false
+                warn!(%error, "cannot tell whether the daemon is being restarted");
+                ExitPurpose::Unknown
             }
         }
     }

@@ -15,7 +15,7 @@ use havre_runtime::{
     api::PipeMaker,
     network::cluster::random,
     node::{
-        daemon::{ConsoleContext, DaemonContext, Platform, Ports, RunningConsole},
+        daemon::{ConsoleContext, DaemonContext, ExitPurpose, Platform, Ports, RunningConsole},
         server::ServerOs,
     },
 };
@@ -86,8 +86,11 @@ impl Platform for WindowsPlatform {
         service::stop_requested().await;
     }
 
-    async fn is_replaced(&self) -> bool {
-        self.state_dir.get().is_some_and(|state_dir| service::is_restarted(state_dir))
+    async fn exit_purpose(&self) -> ExitPurpose {
+        match self.state_dir.get() {
+            Some(state_dir) if service::is_restarted(state_dir) => ExitPurpose::Restart,
+            _ => ExitPurpose::Stop,
+        }
     }
 
     fn outlives(&self, config: &ModuleConfig) -> bool {

@@ -33,7 +33,7 @@ use havre_core::{
 use tokio::{runtime::LocalOptions, sync::mpsc};
 use tracing::{error, info};
 
-pub use self::end::STOP_TIMEOUT;
+pub use self::end::{ExitPurpose, STOP_TIMEOUT};
 use self::{
     layout::{LayoutDesk, LayoutDriver, MembersRequest},
     live::RunningModules,
@@ -107,10 +107,9 @@ pub trait Platform {
     /// dropped and created again, and a request that arrived earlier must not be lost.
     async fn stop_requested(&self);
 
-    /// Returns whether another daemon will start immediately. If so, applications may keep running.
-    /// Called after a request to stop.
-    async fn is_replaced(&self) -> bool {
-        false
+    /// Returns why the daemon has been asked to stop.
+    async fn exit_purpose(&self) -> ExitPurpose {
+        ExitPurpose::Stop
     }
 
     /// Returns whether a module's application can keep running briefly without a daemon, until the

@@ -6,6 +6,7 @@
 //! | restart by the service manager | keep running, under the watchdog | the modules that ran |
 //! | the daemon crashed or was killed | keep running, under the watchdog | the modules that ran |
 //! | the daemon or machine is stopped | are stopped | the modules in `boot=` |
+//! | the service manager does not say | are stopped | the modules that ran |
 //!
 //! Only a module that runs its application is left running for the next daemon. A secondary is
 //! stopped cleanly, and the next daemon starts it again. Otherwise its primary would be left
@@ -39,9 +40,6 @@ pub const STOP_TIMEOUT: Duration = Duration::from_secs(900);
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The interval at which the modules' states are polled.
 const STOP_POLL: Duration = Duration::from_millis(50);
-/// After an exit of this length, the daemon asks again whether it is being restarted, because an
-/// administrator may have turned the restart into a stop.
-const RECHECK_AFTER: Duration = Duration::from_secs(1);
 /// The least time between two commands to stop the same module.
 const STOP_AGAIN: Duration = Duration::from_secs(1);
 /// The name of the record that identifies the machine's boot. A daemon removes this record if it
@@ -54,11 +52,20 @@ const RESTART_CAUSE: &str = "The daemon is being restarted: this module is stopp
     new daemon starts the module again";
 const STOP_CAUSE: &str = "The daemon was asked to exit, so it stops this module";
 
+/// Why the daemon has been asked to exit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ExitPurpose {
+    /// Another daemon starts immediately, so applications may keep running.
+    Restart,
+    Stop,
+    /// The service manager has not replied.
+    Unknown,
+}
+
 /// What the exiting daemon did with its modules.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub(super) struct EndedModules {
-    /// Whether another daemon starts immediately.
-    pub(super) replaced: bool,
+    purpose: ExitPurpose,
     /// The modules that were running and have been stopped.
     pub(super) stopped: Vec<ModuleId>,
     /// The modules whose applications keep running.
@@ -95,17 +102,19 @@ pub(super) async fn end<P: Platform>(
     log: &LogHandle,
 ) -> EndedModules {
     let work = async {
-        let mut replaced = platform.is_replaced().await;
-        let begun = tokio::time::Instant::now();
-        let mut left = if replaced { serving(platform, inbox, modules).await } else { Vec::new() };
-        let mut stopped =
-            stop(inbox, &left, log, if replaced { RESTART_CAUSE } else { STOP_CAUSE }).await;
-        if replaced && begun.elapsed() > RECHECK_AFTER && !platform.is_replaced().await {
-            (replaced, left) = (false, Vec::new());
+        let mut purpose = platform.exit_purpose().await;
+        let (mut left, cause) = match purpose {
+            ExitPurpose::Restart => (serving(platform, inbox, modules).await, RESTART_CAUSE),
+            ExitPurpose::Stop | ExitPurpose::Unknown => (Vec::new(), STOP_CAUSE),
+        };
+        let mut stopped = stop(inbox, &left, log, cause).await;
+        // An administrator may have turned the restart into a stop meanwhile.
+        if purpose != ExitPurpose::Stop && platform.exit_purpose().await == ExitPurpose::Stop {
+            (purpose, left) = (ExitPurpose::Stop, Vec::new());
             stopped.extend(stop(inbox, &left, log, STOP_CAUSE).await);
         }
-        info!(replaced, ?left, ?stopped, "the daemon is exiting");
-        EndedModules { replaced, stopped, left }
+        info!(?purpose, ?left, ?stopped, "the daemon is exiting");
+        EndedModules { purpose, stopped, left }
     };
     tokio::select! {
         biased;
@@ -191,7 +200,7 @@ pub(super) async fn note<P: Platform>(platform: &P, state_dir: &Path, ended: &En
 }
 
 fn write_note(state_dir: &Path, ended: &EndedModules) -> Result<(), StoreError> {
-    if !ended.replaced {
+    if ended.purpose == ExitPurpose::Stop {
         Store::open(state_dir.join("records"))?.remove(RUN)?;
     }
     let records = ModuleRecords::open(state_dir)?;
