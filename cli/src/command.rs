@@ -16,6 +16,7 @@ use havre_core::{
 };
 use havre_runtime::{
     api::{
+        CommandReply,
         client::{AdminClient, ClientError},
         command::word_of,
         health::serves,
@@ -116,8 +117,14 @@ pub(super) fn are_all(all: bool, module: &ModuleArg) -> Result<bool> {
     }
 }
 
-pub(super) fn under_way(command: ModuleCommand, name: &str) -> Result<()> {
+pub(super) fn under_way(command: ModuleCommand, name: &str, reply: &CommandReply) -> Result<()> {
     let command = word_of(command);
+    if reply.is_unstored {
+        complain(&format!(
+            "the state disk has not stored `{command}` yet, so a restart of the daemon may forget \
+             it: see `havre verdict`"
+        ));
+    }
     print(&format!("{command} of {name} is under way; follow it with `havre state`\n"))
 }
 
@@ -135,7 +142,7 @@ pub(super) fn prim(target: &DaemonTarget, args: &PrimArgs) -> Result<ExitCode> {
             Err(ClientError::Silent) if is_started_with(&client, &name, witness).await => {}
             reply => reply?,
         }
-        under_way(command, &name).map(|()| ExitCode::SUCCESS)
+        under_way(command, &name, &CommandReply::default()).map(|()| ExitCode::SUCCESS)
     })
 }
 
@@ -186,8 +193,8 @@ fn run(target: &DaemonTarget, module: &ModuleArg, command: ModuleCommand) -> Res
     with_client(target, async |client| {
         let name = meant(&client, module).await?;
         let begun = Instant::now();
-        loop {
-            match client.give(&name, command, None).await {
+        let reply = loop {
+            match client.give_for_reply(&name, command, None).await {
                 // Retry, because the other node may have just become primary and this node may not
                 // know it yet.
                 Err(error)
@@ -198,11 +205,11 @@ fn run(target: &DaemonTarget, module: &ModuleArg, command: ModuleCommand) -> Res
                 }
                 given => break given?,
             }
-        }
+        };
         if command.is_prim() {
             await_address_probes(&client, &name).await?;
         }
-        under_way(command, &name)?;
+        under_way(command, &name, &reply)?;
         if matches!(command, ModuleCommand::Second { .. }) {
             let snapshot = client.status().await?;
             let module = snapshot.node.modules.iter().find(|module| module.name == name);

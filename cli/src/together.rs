@@ -141,8 +141,8 @@ pub(super) fn give(
                     tokio::time::sleep(POLL).await;
                 }
             }
-            client.give(name, own_command, args.identity.as_deref()).await?;
-            under_way(own_command, name)
+            let reply = client.give_for_reply(name, own_command, args.identity.as_deref()).await?;
+            under_way(own_command, name, &reply)
         });
         match given {
             Err(error) => failed(&place.target, &error),

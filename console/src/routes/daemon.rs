@@ -3,8 +3,8 @@
 use havre_core::checks_record::LoopStatus;
 use havre_runtime::{
     api::{
-        ExplainReply, InstalledEntry, LogReply, NodeDescription, NodeNames, NodeSnapshot,
-        RemovedModule, StagedConfiguration,
+        CommandReply, ExplainReply, InstalledEntry, LogReply, NodeDescription, NodeNames,
+        NodeSnapshot, RemovedModule, StagedConfiguration,
         configuration::StageQuery,
         routes::{self, checks, quarantine, renewal, verification},
     },
@@ -36,7 +36,8 @@ pub(super) fn operations() -> Vec<ApiOperation> {
             .query::<routes::ExplainQuery>()
             .answers::<ExplainReply>(),
         post("/api/v1/modules/{name}/{order}", "Sends a command to this node.")
-            .query::<routes::CommandQuery>(),
+            .query::<routes::CommandQuery>()
+            .answers::<CommandReply>(),
         post("/api/v1/modules/{name}/resource", "Sets a resource.")
             .query::<checks::ResourceQuery>(),
         post("/api/v1/modules/{name}/switch", "Sets a maintenance switch.")

@@ -22,8 +22,8 @@ use tokio::time::timeout;
 pub use self::checks::escaped;
 use self::checks::named;
 use super::{
-    ErrorReply, ExplainReply, InstalledEntry, LogReply, ModuleVerdict, NodeDescription, NodeNames,
-    NodeSnapshot, RemovedModule, StagedConfiguration,
+    CommandReply, ErrorReply, ExplainReply, InstalledEntry, LogReply, ModuleVerdict,
+    NodeDescription, NodeNames, NodeSnapshot, RemovedModule, StagedConfiguration,
     command::{flags_of, word_of},
     configuration::grace_period,
     local,
@@ -180,10 +180,21 @@ impl AdminClient {
         command: ModuleCommand,
         by: Option<&str>,
     ) -> Result<(), ClientError> {
+        self.give_for_reply(module, command, by).await.map(drop)
+    }
+
+    /// Like [`give`](Self::give), but returns the daemon's reply.
+    pub async fn give_for_reply(
+        &self,
+        module: &str,
+        command: ModuleCommand,
+        by: Option<&str>,
+    ) -> Result<CommandReply, ClientError> {
         let (word, (full, force), by) = (word_of(command), flags_of(command), named("&by=", by));
         let change = if self.is_change { "&change=true" } else { "" };
         let path = format!("/api/v1/modules/{module}/{word}?full={full}&force={force}{by}{change}");
-        self.request(Method::POST, &path).await.map(drop)
+        // A daemon of an earlier release replies without a body.
+        Ok(serde_json::from_slice(&self.request(Method::POST, &path).await?).unwrap_or_default())
     }
 
     /// Returns the last entries of a module's log, or of the node's log if `module` is `None`.

@@ -117,6 +117,14 @@ pub struct ExplainReply {
     pub words: String,
 }
 
+/// The reply to a command that a module has accepted.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct CommandReply {
+    /// Whether the state disk has not stored the command yet. The daemon carries it out and keeps
+    /// trying to store it, but a crash before then loses the command.
+    pub is_unstored: bool,
+}
+
 /// Entries of a log, oldest first.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LogReply {

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use axum::{
-    Extension,
+    Extension, Json,
     extract::{Path as Segments, Query, State},
     http::StatusCode,
 };
@@ -18,7 +18,7 @@ use tokio::time::{sleep, timeout};
 use tracing::warn;
 
 use super::{Api, Caller, RefusedRequest, checks, give, module_named, note_command, promotion};
-use crate::api::{command::command_named, owed_starts::OwedStart};
+use crate::api::{CommandReply, command::command_named, owed_starts::OwedStart};
 
 const RECORD_LIMIT: Duration = Duration::from_secs(5);
 const RECORD_POLL: Duration = Duration::from_millis(5);
@@ -41,14 +41,14 @@ pub(super) async fn command(
     Segments((name, command)): Segments<(String, String)>,
     Query(query): Query<CommandQuery>,
     Extension(caller): Extension<Caller>,
-) -> Result<StatusCode, RefusedRequest> {
+) -> Result<(StatusCode, Json<CommandReply>), RefusedRequest> {
     let by = query.by.as_deref().map(checks::checked).transpose()?;
     let done = give_command(&api, &name, &command, &query).await;
     let flags = [(query.full, " --fullsync"), (query.force, " --force")];
     let flags: String = flags.iter().filter(|(on, _)| *on).map(|(_, word)| *word).collect();
     let by = by.map_or(String::new(), |by| format!(" -i {by}"));
     note_command(&api, &caller, &format!("{command} -m {name}{flags}{by}"), done.as_ref().err());
-    done
+    Ok((StatusCode::ACCEPTED, Json(done?)))
 }
 
 async fn give_command(
@@ -56,7 +56,7 @@ async fn give_command(
     name: &str,
     module_command: &str,
     query: &CommandQuery,
-) -> Result<StatusCode, RefusedRequest> {
+) -> Result<CommandReply, RefusedRequest> {
     let module = module_named(api, name).await?;
     let Some(module_command) = command_named(module_command, query.full, query.force) else {
         let text = format!("\"{module_command}\" is not an order"); // Stored name.
@@ -67,7 +67,8 @@ async fn give_command(
     }
     if let Some(by) = &query.by {
         let detector = by.clone();
-        return give(api, Command::ModuleBy { module, command: module_command, detector }).await;
+        give(api, Command::ModuleBy { module, command: module_command, detector }).await?;
+        return Ok(CommandReply::default());
     }
     let starts = module_command.is_prim()
         || matches!(module_command, ModuleCommand::Start | ModuleCommand::Second { .. });
@@ -83,15 +84,13 @@ async fn give_command(
         Ok(_) if starts => api.owed_starts.forget_stop(name),
         Ok(_) => {}
     }
-    if starts || stops || module_command == ModuleCommand::StopStart {
-        await_record(api, module).await;
-    }
-    Ok(StatusCode::ACCEPTED)
+    let is_recorded = starts || stops || module_command == ModuleCommand::StopStart;
+    Ok(if is_recorded { await_record(api, module).await } else { CommandReply::default() })
 }
 
 /// Waits until the module's record shows a command, so that a crash after the reply cannot lose it.
-/// The command is already being carried out, so a broken state disk only delays the reply.
-async fn await_record(api: &Api, module: ModuleId) {
+/// The command is already being carried out, so it is accepted despite a broken state disk.
+async fn await_record(api: &Api, module: ModuleId) -> CommandReply {
     let is_recording =
         |node: NodeStatus| node.modules.iter().any(|it| it.module == module && it.is_recording);
     let wait = async {
@@ -99,7 +98,9 @@ async fn await_record(api: &Api, module: ModuleId) {
             sleep(RECORD_POLL).await;
         }
     };
-    if timeout(RECORD_LIMIT, wait).await.is_err() {
+    let is_unstored = timeout(RECORD_LIMIT, wait).await.is_err();
+    if is_unstored {
         warn!(%module, "a command is accepted, but the state disk has not stored it yet");
     }
+    CommandReply { is_unstored }
 }

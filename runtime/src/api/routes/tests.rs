@@ -23,7 +23,11 @@ use crate::{
 };
 
 /// A stub node that replies to each command immediately. It has one module, `db`.
-struct Toy;
+#[derive(Default)]
+struct Toy {
+    /// Whether the state disk hangs, which it does after a `forcestop`.
+    is_recording: bool,
+}
 
 impl Machine for Toy {
     type Input = NodeInput;
@@ -32,7 +36,15 @@ impl Machine for Toy {
     fn handle(&mut self, _now: Instant, input: NodeInput, out: &mut Out<Effect>) {
         let NodeInput::Asked { request, command } = input else { return };
         let answer = match command {
-            Command::Status => Answer::Status(status_of(&["db"])),
+            Command::Status => {
+                let mut status = status_of(&["db"]);
+                status.modules[0].is_recording = self.is_recording;
+                Answer::Status(status)
+            }
+            Command::Module { command: ModuleCommand::ForceStop, .. } => {
+                self.is_recording = true;
+                Answer::Accepted
+            }
             Command::Module { command: ModuleCommand::Stop, .. } => Answer::Accepted,
             Command::Explain { .. } => Answer::refused(RefusalCode::Conflict, "no farm".to_owned()),
             Command::ModuleBy { command: ModuleCommand::Restart, .. } => Answer::Accepted,
@@ -128,7 +140,13 @@ fn with_api(test: impl AsyncFnOnce(AdminClient, &Path)) {
         let serving = tokio::spawn(async move { axum::serve(listener, routes(api)).await });
         let os = Rc::new(crate::node::agent::testing::IdleOs);
         let net = crate::node::agent::testing::NoNet;
-        let agent = agent::run(Toy, net, os, crate::node::agent::testing::config(), inbox_receiver);
+        let agent = agent::run(
+            Toy::default(),
+            net,
+            os,
+            crate::node::agent::testing::config(),
+            inbox_receiver,
+        );
         let agent = tokio::task::spawn_local(agent);
         let reloading = tokio::task::spawn_local(async move {
             while let Some(reply) = reloads.recv().await {
@@ -150,6 +168,18 @@ fn the_client_reads_the_state_of_the_node() {
         assert_eq!(json(&snapshot.node), json(&status_of(&["db"])));
         assert_eq!(snapshot.now, Instant::from_millis(5));
         assert_eq!(snapshot.filters, BTreeMap::from([("db".to_owned(), vec![filter()])]));
+    });
+}
+
+#[test]
+fn the_reply_says_if_the_state_disk_has_not_stored_a_command() {
+    with_api(async |client, _| {
+        for (command, is_unstored) in
+            [(ModuleCommand::Stop, false), (ModuleCommand::ForceStop, true)]
+        {
+            let reply = client.give_for_reply("db", command, None).await.expect("accepted");
+            assert_eq!(reply.is_unstored, is_unstored);
+        }
     });
 }
 
