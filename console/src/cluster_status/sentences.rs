@@ -300,7 +300,7 @@ pub(crate) fn wait(
         WaitReason::Transition => (w::transition(l, node), w::be_patient(l)),
         WaitReason::NotUpToDate => (w::not_up_to_date(l, node), w::start_other(l)),
         WaitReason::NeverStarted => (w::never_started(l, node), w::start_or_choose(l)),
-        WaitReason::PeerNotReady => (w::peer_not_ready(l, node), w::look_at_other(l)),
+        WaitReason::PeerNotReady => (w::peer_not_ready(l, node), w::look_at_other(l, node)),
         WaitReason::InconsistentCopy => (w::inconsistent(l, node), w::start_other(l)),
         WaitReason::FailoverOff => (w::failover_off(l, node), w::start_or_allow(l, node)),
         WaitReason::NoQuorum => (w::no_quorum(l, node), w::repair_network(l, node)),

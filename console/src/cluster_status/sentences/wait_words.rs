@@ -111,11 +111,16 @@ words! {
         "{node} attend que l’application démarre sur l’autre serveur."
         "{node} wartet, bis die Anwendung auf dem anderen Server läuft."
         "{node} espera a que la aplicación se inicie en el otro servidor.";
-    look_at_other()
-        "If this persists, check the other server and start the application there."
-        "Si cela persiste, vérifiez l’autre serveur et démarrez-y l’application."
-        "Hält der Zustand an, prüfen Sie den anderen Server und starten Sie die Anwendung dort."
-        "Si persiste, revise el otro servidor e inicie allí la aplicación.";
+    look_at_other(node)
+        "If this persists, check the other server and start the application there. If {node} \
+         was started with `havre second`, `havre start` lets it take the role that suits its data."
+        "Si cela persiste, vérifiez l’autre serveur et démarrez-y l’application. Si {node} a été \
+         démarré avec `havre second`, `havre start` lui laisse prendre le rôle adapté à ses données."
+        "Hält der Zustand an, prüfen Sie den anderen Server und starten Sie die Anwendung dort. \
+         Wurde {node} mit `havre second` gestartet, wählt er nach `havre start` die Rolle, die zu \
+         seinen Daten passt."
+        "Si persiste, revise el otro servidor e inicie allí la aplicación. Si {node} se inició con \
+         `havre second`, `havre start` le deja tomar el rol que corresponde a sus datos.";
     no_quorum(node)
         "{node} cannot reach the other server or the witness. It is waiting, because the \
          application may still be running on the other server."
