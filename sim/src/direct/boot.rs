@@ -19,6 +19,7 @@ use havre_core::{
     quorum::witness::Witness,
     replication::source::CHECKPOINT_PERIOD,
     rng::Rng,
+    time::Instant,
 };
 
 use crate::{
@@ -79,18 +80,7 @@ impl DirectEngine<'_> {
         let changed = self.apply_layout(host);
         let machine = &mut self.machines[host.index()];
         if self.roster.is_witness(host) {
-            let saved = |module| {
-                let bytes = machine.disk.peek_file(&witness_file(module))?;
-                Some((module, serde_json::from_slice(bytes).ok()?))
-            };
-            let saved: BTreeMap<_, _> = modules(&self.plan.setup).filter_map(saved).collect();
-            machine.daemon = Daemon::Witness(Box::new(WitnessDaemon {
-                witness: Witness::new(local, saved),
-                out: Out::new(),
-                store: RecordQueue::default(),
-                wake: None,
-            }));
-            return;
+            return start_witness(&self.plan.setup, machine, local);
         }
         let (config, volume) = daemon_config(self.plan, host, machine.is_outsider);
         let mut volume = SimVolume::new(volume, Rng::new(secret ^ 1));
@@ -275,6 +265,20 @@ pub(super) fn daemon_config(
 
 fn modules(setup: &ClusterSetup) -> impl Iterator<Item = ModuleId> {
     [MODULE].into_iter().chain(setup.further_modules().map(FurtherModule::id))
+}
+
+fn start_witness(setup: &ClusterSetup, machine: &mut SimulatedMachine, local: Instant) {
+    let saved = |module| {
+        let bytes = machine.disk.peek_file(&witness_file(module))?;
+        Some((module, serde_json::from_slice(bytes).ok()?))
+    };
+    let saved: BTreeMap<_, _> = modules(setup).filter_map(saved).collect();
+    machine.daemon = Daemon::Witness(Box::new(WitnessDaemon {
+        witness: Witness::new(local, saved),
+        out: Out::new(),
+        store: RecordQueue::default(),
+        wake: None,
+    }));
 }
 
 /// Reads the state that a starting daemon finds on its machine. This is the saved records and, if
