@@ -295,22 +295,20 @@ fn writer(data: &Path) -> ModuleSpec {
 }
 
 /// Returns the packaged systemd unit, adapted to the program and paths of this test. Settings that
-/// refer to other units or to the host's directories are removed. `tools` comes first in `PATH`.
-fn unit(state: &Path, tools: &Path) -> String {
+/// refer to other units or to the host's directories are removed.
+fn unit(state: &Path) -> String {
     let path = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("../runtime-linux/packaging/systemd/havre.service");
     let text = fs::read_to_string(path).expect("it is packaged");
     let text = text.replace("/usr/bin/havre", &program().display().to_string());
     let text = text.replace("/var/lib/havre", &state.display().to_string());
     let text = text.replace("[Unit]", "[Unit]\nDefaultDependencies=no");
-    let path = format!("[Service]\nEnvironment=PATH={}:/usr/sbin:/usr/bin:/bin", tools.display());
-    let text = text.replace("[Service]", &path);
     let foreign = ["StateDirectory", "After=", "Wants="];
     let lines = text.lines().filter(|line| !foreign.iter().any(|word| line.starts_with(word)));
     lines.map(|line| format!("{line}\n")).collect()
 }
 
-/// Builds two nodes whose daemons systemd can start.
+/// Builds two nodes whose daemons systemd can start. `tools` comes first in their `PATH`.
 fn under_systemd(directory: &Path, tools: &Path) -> Cluster {
     let data = directory.join("data");
     fs::create_dir(&data).expect("a new directory");
@@ -322,8 +320,9 @@ fn under_systemd(directory: &Path, tools: &Path) -> Cluster {
         ..ClusterSpec::default()
     };
     let mut cluster = Cluster::build(directory, program(), spec).expect("a cluster");
+    let path = format!("[Service]\nEnvironment=PATH={}:/usr/sbin:/usr/bin:/bin", tools.display());
     for node in [0, 1] {
-        let unit = unit(&cluster.state_dir(node), tools);
+        let unit = unit(&cluster.state_dir(node)).replace("[Service]", &path);
         let units = [("havre.service".to_owned(), unit)];
         cluster.lab_mut().machine_mut(node).start_services(&units).expect("systemd starts");
     }
