@@ -16,7 +16,7 @@ use havre_core::{
 };
 use havre_runtime::{
     api::{
-        CommandReply,
+        CommandReceipt,
         client::{AdminClient, ClientError},
         command::word_of,
         health::serves,
@@ -117,12 +117,12 @@ pub(super) fn are_all(all: bool, module: &ModuleArg) -> Result<bool> {
     }
 }
 
-pub(super) fn under_way(command: ModuleCommand, name: &str, reply: &CommandReply) -> Result<()> {
+pub(super) fn under_way(command: ModuleCommand, name: &str, reply: &CommandReceipt) -> Result<()> {
     let command = word_of(command);
     if reply.is_unstored {
         complain(&format!(
             "the state disk has not stored `{command}` yet, so a restart of the daemon may forget \
-             it: see `havre verdict`"
+             it: see `havre state`"
         ));
     }
     print(&format!("{command} of {name} is under way; follow it with `havre state`\n"))
@@ -142,7 +142,7 @@ pub(super) fn prim(target: &DaemonTarget, args: &PrimArgs) -> Result<ExitCode> {
             Err(ClientError::Silent) if is_started_with(&client, &name, witness).await => {}
             reply => reply?,
         }
-        under_way(command, &name, &CommandReply::default()).map(|()| ExitCode::SUCCESS)
+        under_way(command, &name, &CommandReceipt::default()).map(|()| ExitCode::SUCCESS)
     })
 }
 

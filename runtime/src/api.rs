@@ -44,7 +44,7 @@ pub use self::{
     about::NodeDescription,
     local::socket,
     model::{
-        CommandReply, ErrorReply, ExplainReply, InstalledEntry, LogReply, ModuleVerdict, NodeNames,
-        NodeSnapshot, RemovedModule, StagedConfiguration, VerdictSentences,
+        CommandReceipt, ErrorReply, ExplainReply, InstalledEntry, LogReply, ModuleVerdict,
+        NodeNames, NodeSnapshot, RemovedModule, StagedConfiguration, VerdictSentences,
     },
 };

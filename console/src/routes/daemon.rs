@@ -3,7 +3,7 @@
 use havre_core::checks_record::LoopStatus;
 use havre_runtime::{
     api::{
-        CommandReply, ExplainReply, InstalledEntry, LogReply, NodeDescription, NodeNames,
+        CommandReceipt, ExplainReply, InstalledEntry, LogReply, NodeDescription, NodeNames,
         NodeSnapshot, RemovedModule, StagedConfiguration,
         configuration::StageQuery,
         routes::{self, checks, quarantine, renewal, verification},
@@ -37,7 +37,7 @@ pub(super) fn operations() -> Vec<ApiOperation> {
             .answers::<ExplainReply>(),
         post("/api/v1/modules/{name}/{order}", "Sends a command to this node.")
             .query::<routes::CommandQuery>()
-            .answers::<CommandReply>(),
+            .answers::<CommandReceipt>(),
         post("/api/v1/modules/{name}/resource", "Sets a resource.")
             .query::<checks::ResourceQuery>(),
         post("/api/v1/modules/{name}/switch", "Sets a maintenance switch.")

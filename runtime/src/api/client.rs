@@ -22,7 +22,7 @@ use tokio::time::timeout;
 pub use self::checks::escaped;
 use self::checks::named;
 use super::{
-    CommandReply, ErrorReply, ExplainReply, InstalledEntry, LogReply, ModuleVerdict,
+    CommandReceipt, ErrorReply, ExplainReply, InstalledEntry, LogReply, ModuleVerdict,
     NodeDescription, NodeNames, NodeSnapshot, RemovedModule, StagedConfiguration,
     command::{flags_of, word_of},
     configuration::grace_period,
@@ -189,7 +189,7 @@ impl AdminClient {
         module: &str,
         command: ModuleCommand,
         by: Option<&str>,
-    ) -> Result<CommandReply, ClientError> {
+    ) -> Result<CommandReceipt, ClientError> {
         let (word, (full, force), by) = (word_of(command), flags_of(command), named("&by=", by));
         let change = if self.is_change { "&change=true" } else { "" };
         let path = format!("/api/v1/modules/{module}/{word}?full={full}&force={force}{by}{change}");

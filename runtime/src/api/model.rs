@@ -119,7 +119,7 @@ pub struct ExplainReply {
 
 /// The reply to a command that a module has accepted.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
-pub struct CommandReply {
+pub struct CommandReceipt {
     /// Whether the state disk has not stored the command yet. The daemon carries it out and keeps
     /// trying to store it, but a crash before then loses the command.
     pub is_unstored: bool,

@@ -115,7 +115,8 @@ words! {
         "If this persists, check the other server and start the application there. If {node} \
          was started with `havre second`, `havre start` lets it take the role that suits its data."
         "Si cela persiste, vérifiez l’autre serveur et démarrez-y l’application. Si {node} a été \
-         démarré avec `havre second`, `havre start` lui laisse prendre le rôle adapté à ses données."
+         démarré avec `havre second`, `havre start` lui laisse prendre le rôle adapté à ses \
+         données."
         "Hält der Zustand an, prüfen Sie den anderen Server und starten Sie die Anwendung dort. \
          Wurde {node} mit `havre second` gestartet, wählt er nach `havre start` die Rolle, die zu \
          seinen Daten passt."

@@ -18,7 +18,7 @@ use tokio::time::{sleep, timeout};
 use tracing::warn;
 
 use super::{Api, Caller, RefusedRequest, checks, give, module_named, note_command, promotion};
-use crate::api::{CommandReply, command::command_named, owed_starts::OwedStart};
+use crate::api::{CommandReceipt, command::command_named, owed_starts::OwedStart};
 
 const RECORD_LIMIT: Duration = Duration::from_secs(5);
 const RECORD_POLL: Duration = Duration::from_millis(5);
@@ -41,7 +41,7 @@ pub(super) async fn command(
     Segments((name, command)): Segments<(String, String)>,
     Query(query): Query<CommandQuery>,
     Extension(caller): Extension<Caller>,
-) -> Result<(StatusCode, Json<CommandReply>), RefusedRequest> {
+) -> Result<(StatusCode, Json<CommandReceipt>), RefusedRequest> {
     let by = query.by.as_deref().map(checks::checked).transpose()?;
     let done = give_command(&api, &name, &command, &query).await;
     let flags = [(query.full, " --fullsync"), (query.force, " --force")];
@@ -56,7 +56,7 @@ async fn give_command(
     name: &str,
     module_command: &str,
     query: &CommandQuery,
-) -> Result<CommandReply, RefusedRequest> {
+) -> Result<CommandReceipt, RefusedRequest> {
     let module = module_named(api, name).await?;
     let Some(module_command) = command_named(module_command, query.full, query.force) else {
         let text = format!("\"{module_command}\" is not an order"); // Stored name.
@@ -68,7 +68,7 @@ async fn give_command(
     if let Some(by) = &query.by {
         let detector = by.clone();
         give(api, Command::ModuleBy { module, command: module_command, detector }).await?;
-        return Ok(CommandReply::default());
+        return Ok(CommandReceipt::default());
     }
     let starts = module_command.is_prim()
         || matches!(module_command, ModuleCommand::Start | ModuleCommand::Second { .. });
@@ -85,12 +85,12 @@ async fn give_command(
         Ok(_) => {}
     }
     let is_recorded = starts || stops || module_command == ModuleCommand::StopStart;
-    Ok(if is_recorded { await_record(api, module).await } else { CommandReply::default() })
+    Ok(if is_recorded { await_record(api, module).await } else { CommandReceipt::default() })
 }
 
 /// Waits until the module's record shows a command, so that a crash after the reply cannot lose it.
 /// The command is already being carried out, so it is accepted despite a broken state disk.
-async fn await_record(api: &Api, module: ModuleId) -> CommandReply {
+async fn await_record(api: &Api, module: ModuleId) -> CommandReceipt {
     let is_recording =
         |node: NodeStatus| node.modules.iter().any(|it| it.module == module && it.is_recording);
     let wait = async {
@@ -102,5 +102,5 @@ async fn await_record(api: &Api, module: ModuleId) -> CommandReply {
     if is_unstored {
         warn!(%module, "a command is accepted, but the state disk has not stored it yet");
     }
-    CommandReply { is_unstored }
+    CommandReceipt { is_unstored }
 }
