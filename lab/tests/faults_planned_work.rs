@@ -9,10 +9,13 @@ use std::{
 };
 
 use havre_core::{
-    effect::{ModuleCommand, ModuleRecord},
+    effect::{ModuleCommand, ModuleRecord, Record},
     status::{Phase, State},
 };
-use havre_runtime::api::client::{AdminClient, ClientError};
+use havre_runtime::{
+    api::client::{AdminClient, ClientError},
+    system::store::ModuleRecords,
+};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 
@@ -267,6 +270,25 @@ fn a_stop_or_start_is_in_the_record_before_it_is_accepted() {
     site.cluster.ask(0, commands).expect("they are accepted");
     fs::remove_file(stopping).expect("it exists");
     site.whole("db");
+}
+
+#[test]
+fn a_stop_that_a_crash_has_interrupted_leaves_no_mount() {
+    let mut site = short_lived_on_node2("600", "alone");
+    let files = site.path("data/files").display().to_string();
+    for node in [1, 0] {
+        // The stop is in the record, but the daemon dies before it has begun to carry it out.
+        let module = site.status(node, "db").module;
+        site.cluster.kill_daemon(node).expect("it runs");
+        let records = ModuleRecords::open(&site.cluster.state_dir(node)).expect("opens");
+        let mut record = records.load().expect("reads").0.of(module).record;
+        record.is_stop_requested = true;
+        records.save(&Record::Module { module, record }).expect("writes");
+        site.start(node);
+        site.reaches(node, "db", &[State::Stop]);
+        let line = format!("touch {files}/edited 2>&1 || true");
+        until(|| site.shell(node, &line).is_empty().then_some(()), || site.shell(node, &line));
+    }
 }
 
 #[test]

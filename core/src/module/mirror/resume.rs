@@ -10,7 +10,7 @@
 
 use super::{Mirror, MirrorAction, MirrorMode, MirrorRecordPurpose, health::AwaitedProof};
 use crate::{
-    effect::{Outcome, ScriptName},
+    effect::{Outcome, ScriptName, VolumeRequest},
     event::{Actor, EventKind, ModuleAction},
     generation::{CopyState, Generation, Origin},
     ids::Epoch,
@@ -73,7 +73,14 @@ impl Mirror {
         let start = self.runner.start_after_cleaning.take();
         self.transition(now, MirrorMode::Stopped, StateReason::DaemonStarted, out);
         if start == Some(true) {
-            self.start(now, RequestedRole::None, Actor::Boot, out);
+            return self.start(now, RequestedRole::None, Actor::Boot, out);
+        }
+        // The earlier daemon's mounts would keep everyone from using the stopped copy.
+        let record = self.runner.record_writer.durable();
+        if self.settings.procedure_options.replicated
+            && (record.started || record.is_stop_requested)
+        {
+            self.volume(VolumeRequest::Close { clean: false }, out);
         }
     }
 

@@ -224,6 +224,7 @@ impl DataPathDriver for VolumeThread {
             }
             _ if matches!(self.roles.role, DataPathRole::Idle) => {
                 self.end_left_mounts();
+                self.remove_left_covers();
                 self.probed.release();
                 Ok(())
             }

@@ -213,6 +213,11 @@ impl VolumeThread {
         }
     }
 
+    /// Makes the directories writable again, if an earlier daemon died as secondary.
+    pub(super) fn remove_left_covers(&self) {
+        self.settings.rfs.directories.iter().for_each(|config| readonly::uncover(&config.dir));
+    }
+
     pub(super) fn become_source(
         &mut self,
         generation: Generation,
