@@ -23,7 +23,9 @@ use havre_runtime::{
     terminal::{self, print},
 };
 
-use super::{DaemonTarget, ModuleArg, complain, meant, state, with_client};
+use super::{
+    DaemonTarget, ModuleArg, command::warn_if_unstored, complain, meant, state, with_client,
+};
 
 /// The exit code of `incloop` and `checkloop` if the restart limit is reached.
 const REACHED: u8 = 1;
@@ -259,7 +261,7 @@ fn turn(
 ) -> Result<ExitCode> {
     with_client(target, async |client| {
         let name = meant(&client, module).await?;
-        client.switch(&name, switch, on).await?;
+        warn_if_unstored(&client.switch(&name, switch, on).await?);
         Ok(ExitCode::SUCCESS)
     })
 }
@@ -267,7 +269,7 @@ fn turn(
 fn class(target: &DaemonTarget, args: &ClassArgs, on: bool) -> Result<ExitCode> {
     with_client(target, async |client| {
         let name = meant(&client, &args.module).await?;
-        client.class(&name, &args.class, on).await?;
+        warn_if_unstored(&client.class(&name, &args.class, on).await?);
         Ok(ExitCode::SUCCESS)
     })
 }

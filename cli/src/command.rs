@@ -119,13 +119,17 @@ pub(super) fn are_all(all: bool, module: &ModuleArg) -> Result<bool> {
 
 pub(super) fn under_way(command: ModuleCommand, name: &str, reply: &CommandReceipt) -> Result<()> {
     let command = word_of(command);
-    if reply.is_unstored {
-        complain(&format!(
-            "the state disk has not stored `{command}` yet, so a restart of the daemon may forget \
-             it: see `havre state`"
-        ));
-    }
+    warn_if_unstored(reply);
     print(&format!("{command} of {name} is under way; follow it with `havre state`\n"))
+}
+
+pub(super) fn warn_if_unstored(reply: &CommandReceipt) {
+    if reply.is_unstored {
+        complain(
+            "the state disk has not stored this command yet, so a restart of the daemon may forget \
+             it: see `havre state`",
+        );
+    }
 }
 
 /// Runs `havre prim`.

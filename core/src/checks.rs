@@ -274,6 +274,11 @@ impl Checks {
         self.writes.is_empty()
     }
 
+    /// Returns whether the disk holds the latest record.
+    pub fn is_saved(&self) -> bool {
+        self.is_durable() && self.rewrite_at.is_none()
+    }
+
     /// Returns whether the checks started the operation `op`.
     pub fn owns(op: OpId) -> bool {
         op.0 & OP_BIT != 0
@@ -367,32 +372,6 @@ impl Checks {
                 return self.apply_checker_output(now, index, outputs, out);
             }
         }
-    }
-
-    /// Accepts the fulfilled requests if the record is durable, and refuses those that are overdue.
-    fn reply_to_fulfilled(&mut self, now: Instant, out: &mut Out<ChecksOutput>) {
-        let is_saved = self.is_durable() && self.rewrite_at.is_none();
-        for reply in self.fulfilled.extract_if(.., |it| is_saved || now >= it.until) {
-            let answer = match reply.change {
-                SavedChange::Stop if is_saved => Answer::Accepted,
-                SavedChange::Probation if is_saved => Answer::Loop(self.restart_limit.status(now)),
-                SavedChange::Stop => {
-                    let text = "the module stays stopped, but a reboot would start it, because the \
-                                state directory cannot be written; repair its disk, and Havre \
-                                saves the stop by itself";
-                    Answer::refused(RefusalCode::Other, text.to_owned())
-                }
-                SavedChange::Probation => {
-                    let text = "the state directory cannot be written; repair its disk";
-                    Answer::refused(RefusalCode::Other, text.to_owned())
-                }
-            };
-            out.push(ChecksOutput::Effect(Effect::Answer { request: reply.request, answer }));
-        }
-    }
-
-    fn reply_when_saved(&mut self, now: Instant, request: RequestId, change: SavedChange) {
-        self.fulfilled.push(PendingReply { request, until: now + REPLY_LIMIT, change });
     }
 
     fn apply_checker_output(

@@ -273,6 +273,17 @@ fn a_stop_or_start_is_in_the_record_before_it_is_accepted() {
 }
 
 #[test]
+fn a_switch_warns_until_the_state_disk_has_stored_it() {
+    let site = short_lived_on_node2("600", "alone");
+    let records = site.cluster.state_dir(1).join("records").display().to_string();
+    site.shell(1, &format!("mount --bind -o ro {records} {records}"));
+    let warning = site.does(1, "failover db off");
+    assert!(warning.contains("has not stored this command"), "{warning}");
+    site.shell(1, &format!("umount {records}"));
+    assert_eq!(site.does(1, "failover db on"), "");
+}
+
+#[test]
 fn a_stop_that_a_crash_has_interrupted_leaves_no_mount() {
     let mut site = short_lived_on_node2("600", "alone");
     let files = site.path("data/files").display().to_string();

@@ -41,9 +41,11 @@ pub(super) fn operations() -> Vec<ApiOperation> {
         post("/api/v1/modules/{name}/resource", "Sets a resource.")
             .query::<checks::ResourceQuery>(),
         post("/api/v1/modules/{name}/switch", "Sets a maintenance switch.")
-            .query::<checks::SwitchQuery>(),
+            .query::<checks::SwitchQuery>()
+            .answers::<CommandReceipt>(),
         post("/api/v1/modules/{name}/class", "Enables or disables a class of checkers.")
-            .query::<checks::ClassQuery>(),
+            .query::<checks::ClassQuery>()
+            .answers::<CommandReceipt>(),
         post("/api/v1/modules/{name}/loop", "Reads or changes the restart limit.")
             .query::<checks::LoopQuery>()
             .answers::<LoopStatus>(),

@@ -2,7 +2,7 @@
 //! or the peer node, and commands from administrators or scripts.
 
 use super::{
-    Checks, ChecksOutput, SavedChange,
+    Checks, ChecksOutput, PendingReply, REPLY_LIMIT, SavedChange,
     repair::{Detection, FailureOrigin},
     restart_limit::{ModuleEnd, RetryStage},
 };
@@ -239,6 +239,37 @@ impl Checks {
             }
         };
         out.push(ChecksOutput::Effect(Effect::Answer { request, answer }));
+    }
+
+    /// Accepts the fulfilled requests if the record is durable, and refuses those that are overdue.
+    pub(super) fn reply_to_fulfilled(&mut self, now: Instant, out: &mut Out<ChecksOutput>) {
+        let is_saved = self.is_saved();
+        for reply in self.fulfilled.extract_if(.., |it| is_saved || now >= it.until) {
+            let answer = match reply.change {
+                SavedChange::Stop if is_saved => Answer::Accepted,
+                SavedChange::Probation if is_saved => Answer::Loop(self.restart_limit.status(now)),
+                SavedChange::Stop => {
+                    let text = "the module stays stopped, but a reboot would start it, because the \
+                                state directory cannot be written; repair its disk, and Havre \
+                                saves the stop by itself";
+                    Answer::refused(RefusalCode::Other, text.to_owned())
+                }
+                SavedChange::Probation => {
+                    let text = "the state directory cannot be written; repair its disk";
+                    Answer::refused(RefusalCode::Other, text.to_owned())
+                }
+            };
+            out.push(ChecksOutput::Effect(Effect::Answer { request: reply.request, answer }));
+        }
+    }
+
+    pub(super) fn reply_when_saved(
+        &mut self,
+        now: Instant,
+        request: RequestId,
+        change: SavedChange,
+    ) {
+        self.fulfilled.push(PendingReply { request, until: now + REPLY_LIMIT, change });
     }
 
     fn set_from_outside(

@@ -190,6 +190,7 @@ impl ModuleChecks {
 
     pub fn complete(&self, now: Instant, status: &mut ModuleStatus) {
         status.starts = self.starts;
+        status.is_recording |= !self.checks.is_saved();
         status.checks = self.checks.status(now);
         if let Some(safeguards) = &mut status.safeguards {
             safeguards.dependencies = match status.state {

@@ -193,8 +193,12 @@ impl AdminClient {
         let (word, (full, force), by) = (word_of(command), flags_of(command), named("&by=", by));
         let change = if self.is_change { "&change=true" } else { "" };
         let path = format!("/api/v1/modules/{module}/{word}?full={full}&force={force}{by}{change}");
+        self.request_receipt(&path).await
+    }
+
+    async fn request_receipt(&self, path: &str) -> Result<CommandReceipt, ClientError> {
         // A daemon of an earlier release replies without a body.
-        Ok(serde_json::from_slice(&self.request(Method::POST, &path).await?).unwrap_or_default())
+        Ok(serde_json::from_slice(&self.request(Method::POST, path).await?).unwrap_or_default())
     }
 
     /// Returns the last entries of a module's log, or of the node's log if `module` is `None`.

@@ -9,7 +9,7 @@ use havre_core::{
 use hyper::Method;
 
 use super::{AdminClient, ClientError, read};
-use crate::api::routes::checks::LoopCommand;
+use crate::api::{CommandReceipt, routes::checks::LoopCommand};
 
 impl AdminClient {
     /// Sets the state of a resource. `by` names the author of the change. If `by` is `None`, the
@@ -35,16 +35,21 @@ impl AdminClient {
         module: &str,
         switch: MaintenanceSwitch,
         on: bool,
-    ) -> Result<(), ClientError> {
+    ) -> Result<CommandReceipt, ClientError> {
         let path = format!("/api/v1/modules/{module}/switch?name={}&on={on}", switch.word());
-        self.request(Method::POST, &path).await.map(drop)
+        self.request_receipt(&path).await
     }
 
     /// Switches a class of checkers on or off. A class, such as `prim`, groups the checkers that
     /// run in the same module states.
-    pub async fn class(&self, module: &str, class: &str, on: bool) -> Result<(), ClientError> {
+    pub async fn class(
+        &self,
+        module: &str,
+        class: &str,
+        on: bool,
+    ) -> Result<CommandReceipt, ClientError> {
         let path = format!("/api/v1/modules/{module}/class?name={}&on={on}", escaped(class));
-        self.request(Method::POST, &path).await.map(drop)
+        self.request_receipt(&path).await
     }
 
     /// Makes the verdict remember that the application has died on this node after its start.

@@ -4,8 +4,8 @@
 //! | request | reply |
 //! |---|---|
 //! | `POST /api/v1/modules/NAME/resource?name=&state=&by=&history=` | 202 |
-//! | `POST /api/v1/modules/NAME/switch?name=&on=` | 202 |
-//! | `POST /api/v1/modules/NAME/class?name=&on=` | 202 |
+//! | `POST /api/v1/modules/NAME/switch?name=&on=` | 202, [`CommandReceipt`] |
+//! | `POST /api/v1/modules/NAME/class?name=&on=` | 202, [`CommandReceipt`] |
 //! | `POST /api/v1/modules/NAME/loop?verb=&by=` | [`LoopStatus`] |
 //!
 //! A request that leaves a resource's state unchanged is not written to the command log, because
@@ -28,7 +28,10 @@ use havre_core::{
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Api, Caller, RefusedRequest, give, module_named, note_command};
+use super::{
+    Api, Caller, RefusedRequest, commands::await_record, give, module_named, note_command,
+};
+use crate::api::CommandReceipt;
 
 /// The maximum length of the name of a checker or class, in bytes.
 const WORD_BYTES_MAX: usize = 64;
@@ -146,11 +149,12 @@ async fn switch(
     Segments(name): Segments<String>,
     Query(query): Query<SwitchQuery>,
     Extension(caller): Extension<Caller>,
-) -> Result<StatusCode, RefusedRequest> {
+) -> Result<(StatusCode, Json<CommandReceipt>), RefusedRequest> {
     let SwitchQuery { name: switch, on } = query;
     let done = async {
         let module = module_named(&api, &name).await?;
-        give(&api, Command::Switch { module, switch, on }).await
+        let code = give(&api, Command::Switch { module, switch, on }).await?;
+        Ok((code, Json(await_record(&api, module).await)))
     };
     let done = done.await;
     let position = if on { "on" } else { "off" };
@@ -170,14 +174,15 @@ async fn class(
     Segments(name): Segments<String>,
     Query(query): Query<ClassQuery>,
     Extension(caller): Extension<Caller>,
-) -> Result<StatusCode, RefusedRequest> {
+) -> Result<(StatusCode, Json<CommandReceipt>), RefusedRequest> {
     let class = checked(&query.name)?;
     let on = query.on;
     let verb = if on { "enable" } else { "disable" };
     let text = format!("errd {verb} {class} -m {name}");
     let done = async {
         let module = module_named(&api, &name).await?;
-        give(&api, Command::Class { module, class, on }).await
+        let code = give(&api, Command::Class { module, class, on }).await?;
+        Ok((code, Json(await_record(&api, module).await)))
     };
     let done = done.await;
     note_command(&api, &caller, &text, done.as_ref().err());

@@ -88,9 +88,9 @@ async fn give_command(
     Ok(if is_recorded { await_record(api, module).await } else { CommandReceipt::default() })
 }
 
-/// Waits until the module's record shows a command, so that a crash after the reply cannot lose it.
+/// Waits until the module's records show a command, so that a crash after the reply cannot lose it.
 /// The command is already being carried out, so it is accepted despite a broken state disk.
-async fn await_record(api: &Api, module: ModuleId) -> CommandReceipt {
+pub(super) async fn await_record(api: &Api, module: ModuleId) -> CommandReceipt {
     let is_recording =
         |node: NodeStatus| node.modules.iter().any(|it| it.module == module && it.is_recording);
     let wait = async {
