@@ -6,7 +6,7 @@ on("DOMContentLoaded", () => {
   const signedIn = one("#age");
   const rendered = new Map(all("[data-region]").map(region => [region.id, region.outerHTML]));
   // The server announces each revision. It counts as shown only after the page was fetched again.
-  let stream, announced, shown, tickets = {}, fetching = false, ended = false;
+  let stream, announced, shown, paused, tickets = {}, fetching = false, ended = false;
   let confirmed = Date.now(), received = 0, tried = 0, fetched = Date.now(), graceUntil = 0;
 
   function replace(region, next) {
@@ -84,7 +84,12 @@ on("DOMContentLoaded", () => {
     const seconds = Math.round((Date.now() - confirmed) / 1000);
     const old = ended || Date.now() - confirmed > SILENCE_MS;
     document.body.classList.toggle("lost", old);
-    for (const button of all("#content :is(button, .btn)")) button.inert = old;
+    // An inert button loses the focus, and gets it back unless the user has moved on.
+    const buttons = all("#content :is(button, .btn:not([autofocus]))");
+    if (old) paused ??= buttons.find(button => button === document.activeElement);
+    for (const button of buttons) button.inert = old;
+    if (!old && document.activeElement === document.body) paused?.focus();
+    if (!old) paused = undefined;
     one("#ended").hidden = !ended;
     one("#lost").hidden = ended || !old || Date.now() < graceUntil;
     if (old) one("#lost-age").textContent = seconds < 120 ? `${seconds} s` : `${seconds / 60 | 0} min`;

@@ -19,6 +19,7 @@ use crate::{
     need,
     support::program,
 };
+const IS_LIVE: &str = "!document.body.classList.contains('lost')";
 
 /// Moves the focus to a button or link with the Tab key only, and presses Enter.
 #[track_caller]
@@ -26,10 +27,12 @@ fn by_keyboard(page: &Tab, label: &str) {
     page.wait_for(&format!("text={label}"));
     let is_there = format!("document.activeElement.textContent.startsWith({})", json!(label));
     let reached = (0..60).any(|_| {
+        page.wait_until(IS_LIVE);
         page.press("Tab");
         page.eval(&is_there) == true
     });
     assert!(reached, "the keyboard does not reach {label}");
+    page.wait_until(IS_LIVE);
     page.press("Enter");
 }
 
@@ -125,6 +128,13 @@ fn actions_ask_for_confirmation_explain_refusals_and_are_logged() {
     by_keyboard(&page, "Switch over to node2");
     page.wait_until("document.activeElement.textContent == 'Cancel'");
     page.inspect("2-question");
+    // The buttons of a stale page are inert, but the focus is back when the page is live again.
+    page.press("Tab");
+    page.eval("window.clock = Date.now; let ahead = 0; Date.now = () => clock() + (ahead += 6000)");
+    page.wait_until("one('#content button').inert && document.activeElement == document.body");
+    page.eval("Date.now = clock");
+    page.wait_until("document.activeElement == one('#content button')");
+    page.eval("one('[autofocus]').focus()");
     page.press("Enter");
     page.wait_for_text("Monitoring");
     page.inspect("2-application");
