@@ -21,6 +21,10 @@ use super::BackupRepository;
 const POLL: Duration = Duration::from_millis(20);
 /// restic makes progress if it reads at least this much. It reads less to renew its lock.
 const PROGRESS_BYTES: u64 = 256 << 10;
+/// restic also makes progress if it uses this many clock ticks of CPU time, because deriving the key
+/// takes long on a busy machine. That extends the wait by at most [`COMPUTING_LIMIT`].
+const PROGRESS_TICKS: u64 = 20;
+const COMPUTING_LIMIT: Duration = Duration::from_secs(45);
 /// A message quotes this many of restic's first and last lines, and this much of each.
 const QUOTED_LINES: usize = 2;
 const QUOTED_CHARACTERS: usize = 300;
@@ -103,7 +107,8 @@ impl<'a> Restic<'a> {
     /// Returns `None` if restic was ended because it made no progress.
     fn wait(&self, child: &mut Child) -> io::Result<Option<ExitStatus>> {
         let (mut counted, mut moved_at) = (0, Instant::now());
-        while moved_at.elapsed() < self.stall_limit {
+        let (mut ticks, mut computed_at) = (0, moved_at);
+        while moved_at.max(computed_at).elapsed() < self.stall_limit {
             if let Some(status) = child.try_wait()? {
                 return Ok(Some(status));
             }
@@ -112,6 +117,10 @@ impl<'a> Restic<'a> {
             if let Some(read) = read.filter(|read| *read >= counted + PROGRESS_BYTES) {
                 (counted, moved_at) = (read, Instant::now());
                 (self.progress)(format!("restic has read {}.", terminal::bytes(read)));
+            }
+            let used = cpu_ticks(child).filter(|used| *used >= ticks + PROGRESS_TICKS);
+            if let Some(used) = used.filter(|_| moved_at.elapsed() < COMPUTING_LIMIT) {
+                (ticks, computed_at) = (used, Instant::now());
             }
             std::thread::sleep(POLL);
         }
@@ -134,6 +143,13 @@ impl<'a> Restic<'a> {
         }
         quoted.join(" / ")
     }
+}
+
+/// Returns the CPU time of a process: the fields `utime` and `stime` of proc_pid_stat(5).
+fn cpu_ticks(child: &Child) -> Option<u64> {
+    let stat = std::fs::read_to_string(format!("/proc/{}/stat", child.id())).ok()?;
+    let fields = stat.rsplit_once(')')?.1.split_whitespace();
+    fields.skip(11).take(2).map(|it| it.parse::<u64>().ok()).sum()
 }
 
 /// Returns a file in memory, and a path by which a child process can open it.
@@ -172,4 +188,27 @@ pub fn pattern_of(path: &Path) -> String {
         pattern.push(character);
     }
     pattern
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_process_that_computes_has_not_stalled() -> Result<()> {
+        let repository = BackupRepository {
+            name: "office".into(),
+            location: "/nowhere".into(),
+            password: String::new(),
+            environment: Default::default(),
+            append_only: false,
+        };
+        let restic = Restic::new(&repository, Path::new("/"), Duration::from_secs(5));
+        let is_waited_for = |line| -> Result<bool> {
+            Ok(restic.wait(&mut Command::new("bash").args(["-c", line]).spawn()?)?.is_some())
+        };
+        assert!(is_waited_for("while ((SECONDS < 7)); do :; done")?);
+        assert!(!is_waited_for("exec sleep 60")?);
+        Ok(())
+    }
 }

@@ -46,9 +46,11 @@ use crate::{
 pub(super) const SCRIPTS_LIMIT: Duration = SETUP_LIMIT.saturating_mul(2);
 
 /// Returns the timeout for a request to `path`. The routes of this file get more time than `usual`,
-/// because they may run scripts before they reply.
+/// because they may run scripts before they reply. So does the route that runs `restic init`.
 pub(super) fn grace_period(path: &str, usual: Duration) -> Duration {
-    if path.starts_with("/api/v1/configurations/") { usual + SCRIPTS_LIMIT } else { usual }
+    let is_slow =
+        path.starts_with("/api/v1/configurations/") || path == "/api/v1/backup-repositories";
+    if is_slow { usual + SCRIPTS_LIMIT } else { usual }
 }
 
 pub(super) fn routes() -> Router<Arc<Api>> {
