@@ -19,6 +19,7 @@ use crate::{
     need,
     support::program,
 };
+
 const IS_LIVE: &str = "!document.body.classList.contains('lost')";
 
 /// Moves the focus to a button or link with the Tab key only, and presses Enter.
@@ -129,7 +130,7 @@ fn actions_ask_for_confirmation_explain_refusals_and_are_logged() {
     page.wait_until("document.activeElement.textContent == 'Cancel'");
     page.inspect("2-question");
     // The buttons of a stale page are inert, but the focus is back when the page is live again.
-    page.press("Tab");
+    page.wait_until("(it => (it.focus(), document.activeElement == it))(one('#content button'))");
     page.eval("window.clock = Date.now; let ahead = 0; Date.now = () => clock() + (ahead += 6000)");
     page.wait_until("one('#content button').inert && document.activeElement == document.body");
     page.eval("Date.now = clock");

@@ -21,8 +21,8 @@ use super::BackupRepository;
 const POLL: Duration = Duration::from_millis(20);
 /// restic makes progress if it reads at least this much. It reads less to renew its lock.
 const PROGRESS_BYTES: u64 = 256 << 10;
-/// restic also makes progress if it uses this many clock ticks of CPU time, because deriving the key
-/// takes long on a busy machine. That extends the wait by at most [`COMPUTING_LIMIT`].
+/// restic also makes progress if it uses this many clock ticks of CPU time, because deriving the
+/// key takes long on a busy machine. That extends the wait by at most [`COMPUTING_LIMIT`].
 const PROGRESS_TICKS: u64 = 20;
 const COMPUTING_LIMIT: Duration = Duration::from_secs(45);
 /// A message quotes this many of restic's first and last lines, and this much of each.

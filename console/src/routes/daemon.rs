@@ -20,6 +20,7 @@ use super::ApiOperation;
 
 pub(super) fn operations() -> Vec<ApiOperation> {
     let (get, post) = (ApiOperation::get, ApiOperation::post);
+    let command = |path, summary| post(path, summary).answers::<CommandReceipt>();
     let log = |path, summary| get(path, summary).query::<routes::LogQuery>().answers::<LogReply>();
     vec![
         get("/api/v1/status", "The state of this node.").answers::<NodeSnapshot>(),
@@ -35,17 +36,14 @@ pub(super) fn operations() -> Vec<ApiOperation> {
         get("/api/v1/modules/{name}/explain", "Which node of a farm serves a client.")
             .query::<routes::ExplainQuery>()
             .answers::<ExplainReply>(),
-        post("/api/v1/modules/{name}/{order}", "Sends a command to this node.")
-            .query::<routes::CommandQuery>()
-            .answers::<CommandReceipt>(),
+        command("/api/v1/modules/{name}/{order}", "Sends a command to this node.")
+            .query::<routes::CommandQuery>(),
         post("/api/v1/modules/{name}/resource", "Sets a resource.")
             .query::<checks::ResourceQuery>(),
-        post("/api/v1/modules/{name}/switch", "Sets a maintenance switch.")
-            .query::<checks::SwitchQuery>()
-            .answers::<CommandReceipt>(),
-        post("/api/v1/modules/{name}/class", "Enables or disables a class of checkers.")
-            .query::<checks::ClassQuery>()
-            .answers::<CommandReceipt>(),
+        command("/api/v1/modules/{name}/switch", "Sets a maintenance switch.")
+            .query::<checks::SwitchQuery>(),
+        command("/api/v1/modules/{name}/class", "Enables or disables a class of checkers.")
+            .query::<checks::ClassQuery>(),
         post("/api/v1/modules/{name}/loop", "Reads or changes the restart limit.")
             .query::<checks::LoopQuery>()
             .answers::<LoopStatus>(),
