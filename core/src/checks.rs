@@ -31,7 +31,7 @@ use std::{
 
 use crate::{
     checks_record::{ChecksRecord, ChecksStatus},
-    effect::{Answer, Effect, ModuleCommand, Outcome, Record},
+    effect::{Effect, ModuleCommand, Outcome, Record},
     event::{Actor, Event, EventKind, ModuleAction},
     ids::{CheckerId, ModuleId, OpId, RequestId},
     machine::{Machine, Out, earliest},
@@ -39,7 +39,7 @@ use crate::{
     probe::Finding,
     resource::{ResourceName, ResourceState, Resources},
     rules::{BoundRules, Evaluation, RuleAction, evaluate},
-    status::{RefusalCode, WaitReason},
+    status::WaitReason,
     time::Instant,
 };
 
