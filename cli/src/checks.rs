@@ -4,7 +4,7 @@
 //!
 //! Source: SafeKit 8.2 User's Guide, chapter "Command line interface".
 
-use std::{process::ExitCode, str::FromStr};
+use std::{panic::resume_unwind, process::ExitCode, str::FromStr, thread};
 
 use anyhow::{Context, Result, bail};
 use clap::{Args, Subcommand, ValueEnum};
@@ -16,7 +16,7 @@ use havre_core::{
 };
 use havre_runtime::{
     api::{
-        NodeSnapshot,
+        CommandReceipt, NodeSnapshot,
         client::AdminClient,
         routes::checks::{LoopCommand, plain_word},
     },
@@ -24,7 +24,7 @@ use havre_runtime::{
 };
 
 use super::{
-    DaemonTarget, ModuleArg, command::warn_if_unstored, complain, meant, state, with_client,
+    DaemonTarget, ModuleArg, command::warn_if_unstored, complain, hosts, meant, state, with_client,
 };
 
 /// The exit code of `incloop` and `checkloop` if the restart limit is reached.
@@ -113,7 +113,18 @@ pub(super) struct SwitchArgs {
     /// Whether to turn the setting on or off, or to show it.
     position: SwitchPosition,
     #[command(flatten)]
-    module: ModuleArg,
+    pub(super) module: ModuleArg,
+}
+
+impl SwitchArgs {
+    /// Returns `None` if the setting is only to be shown.
+    pub(super) const fn is_on(&self) -> Option<bool> {
+        match self.position {
+            SwitchPosition::On => Some(true),
+            SwitchPosition::Off => Some(false),
+            SwitchPosition::Status => None,
+        }
+    }
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -198,10 +209,9 @@ pub(super) fn switch(
     args: &SwitchArgs,
     switch: MaintenanceSwitch,
 ) -> Result<ExitCode> {
-    match args.position {
-        SwitchPosition::On => turn(target, &args.module, switch, true),
-        SwitchPosition::Off => turn(target, &args.module, switch, false),
-        SwitchPosition::Status => with_client(target, async |client| {
+    match args.is_on() {
+        Some(on) => turn(target, &args.module, switch, on),
+        None => with_client(target, async |client| {
             let (_, module) = module_of(&client, &args.module).await?;
             print(&format!("{} {}\n", switch.word(), position(module.checks.switches, switch)))?;
             Ok(ExitCode::SUCCESS)
@@ -259,10 +269,39 @@ fn turn(
     switch: MaintenanceSwitch,
     on: bool,
 ) -> Result<ExitCode> {
+    warn_if_unstored(&send_switch(target, module, switch, on)?);
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Turns a switch on several nodes at once. A node with a broken state disk replies late, and the
+/// others may act on its failure in the meantime.
+pub(super) fn turn_on_all(
+    here: &DaemonTarget,
+    nodes: &[String],
+    module: &ModuleArg,
+    switch: MaintenanceSwitch,
+    on: bool,
+) -> Result<ExitCode> {
+    thread::scope(|scope| {
+        let send = |target| scope.spawn(move || send_switch(&target, module, switch, on));
+        let mut requests = Vec::from_iter(here.on_each(nodes).into_iter().map(send)).into_iter();
+        hosts::on_each(nodes, |_| {
+            let request = requests.next().expect("each node has a request");
+            warn_if_unstored(&request.join().unwrap_or_else(|panic| resume_unwind(panic))?);
+            Ok(ExitCode::SUCCESS)
+        })
+    })
+}
+
+fn send_switch(
+    target: &DaemonTarget,
+    module: &ModuleArg,
+    switch: MaintenanceSwitch,
+    on: bool,
+) -> Result<CommandReceipt> {
     with_client(target, async |client| {
         let name = meant(&client, module).await?;
-        warn_if_unstored(&client.switch(&name, switch, on).await?);
-        Ok(ExitCode::SUCCESS)
+        Ok(client.switch(&name, switch, on).await?)
     })
 }
 

@@ -3,11 +3,15 @@
 use std::process::ExitCode;
 
 use anyhow::{Result, bail};
-use havre_core::effect::ModuleCommand;
+use havre_core::{
+    checks_record::MaintenanceSwitch::{Checker, Errd, Failover},
+    effect::ModuleCommand,
+};
 use havre_runtime::terminal::{self, print};
 
 use super::{
     CommandArguments, DaemonTarget, FAILURE,
+    checks::{self, ErrdCommand},
     command::{self, ModuleCommandArgs},
     complain,
     config::ConfigCommand,
@@ -105,6 +109,7 @@ pub(super) fn on_several(
     let module_command = |args: &ModuleCommandArgs, module_command| {
         Some(together::give(here, nodes, args, module_command))
     };
+    let turned = |module, switch, on| Some(checks::turn_on_all(here, nodes, module, switch, on));
     let refused = |why: &str| Some(Err(anyhow::Error::msg(why.to_owned())));
     match command {
         CommandArguments::Start(args) => module_command(args, ModuleCommand::Start),
@@ -113,6 +118,10 @@ pub(super) fn on_several(
         CommandArguments::Restart(args) => module_command(args, ModuleCommand::Restart),
         CommandArguments::Stopstart(args) => module_command(args, ModuleCommand::StopStart),
         CommandArguments::Forcestop(args) => module_command(args, ModuleCommand::ForceStop),
+        CommandArguments::Errd(ErrdCommand::On(module)) => turned(module, Errd, true),
+        CommandArguments::Errd(ErrdCommand::Off(module)) => turned(module, Errd, false),
+        CommandArguments::Checker(args) => turned(&args.module, Checker, args.is_on()?),
+        CommandArguments::Failover(args) => turned(&args.module, Failover, args.is_on()?),
         CommandArguments::Shutdown(args) => Some(command::shutdown(here, nodes, args)),
         CommandArguments::Prim(_) => refused(
             "prim is for one node, whose data will overwrite the other node's. Name the node that \
