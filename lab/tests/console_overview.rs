@@ -4,6 +4,7 @@
 use std::{
     io::{Read, Write},
     net::TcpListener,
+    process::Command,
 };
 
 use havre_core::{effect::ModuleCommand, status::State};
@@ -211,6 +212,33 @@ fn maintenance_ends_automatically_and_the_api_sends_commands_to_all_nodes() {
     page.wait_for_verdict("not_running");
     page.go(&format!("http://{}:9010/", site.pair.cluster.lab().machine(1).v4(0)));
     page.wait_for("[name=password]");
+}
+
+#[test]
+#[ignore = "soak: a variant of the end of a maintenance"]
+fn a_maintenance_ends_again_if_a_crash_has_lost_its_end() {
+    let mut site = ConsoleSite::start();
+    let records = site.pair.cluster.state_dir(1).join("records");
+    let run = |site: &ConsoleSite, line: &str| {
+        let mut command = Command::new("sh");
+        command.args(["-c", line]).env("RECORDS", &records);
+        let mut child = site.pair.cluster.spawn(1, &mut command).expect("it starts");
+        assert!(child.wait().expect("it ends").success(), "{line}");
+    };
+    let is_checked =
+        |site: &ConsoleSite| site.pair.status(1).is_some_and(|it| it.checks.switches.checker);
+    let page = site.open(0, "/modules/demo");
+    page.click("text=Start maintenance");
+    page.wait_for_text("node2 is in maintenance until");
+    assert!(comes_true(|| !is_checked(&site)));
+    run(&site, "mount --bind -o ro $RECORDS $RECORDS");
+    page.eval("post('/modules/demo/maintenance/end').then(it => it.status)");
+    assert!(is_checked(&site));
+    drop(page);
+    site.pair.cluster.kill_daemon(1).expect("it runs");
+    run(&site, "umount $RECORDS");
+    site.pair.cluster.start(1).expect("it starts");
+    assert!(comes_true(|| is_checked(&site)), "the checkers stay off");
 }
 
 #[test]

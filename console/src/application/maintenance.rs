@@ -7,8 +7,9 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use anyhow::Result;
 use axum::{Form, extract::Path};
+use futures_util::{FutureExt as _, future::join_all};
 use havre_core::{checks_record::MaintenanceSwitch, status::ModuleStatus};
-use havre_runtime::events::time::now_ms;
+use havre_runtime::{api::CommandReceipt, events::time::now_ms};
 use maud::{Html, html};
 use serde::{Deserialize, Serialize};
 use tracing::debug;
@@ -34,14 +35,19 @@ const PERIOD: Duration = Duration::from_secs(2);
 /// If a node has not ended its own maintenance this long after the end time, the other nodes end
 /// it. This is needed for a node that runs an old release without a console.
 const DEPUTY_DELAY_MS: u64 = 10_000;
+/// The end of a maintenance is repeated this often until the node's state disk has stored it.
+const RETRY_MS: u64 = 15_000;
 
 /// What is switched off on one node, and until when.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 struct Pause {
     module: String,
     node: String,
     switches: BTreeSet<MaintenanceSwitch>,
     until_ms: u64,
+    /// When an end that the node has not stored is repeated.
+    #[serde(default)]
+    retry_ms: u64,
 }
 
 #[derive(Deserialize)]
@@ -130,9 +136,14 @@ pub(super) async fn begin(
 ) -> FormResult {
     let (l, cluster_status) = (visit.language, visit.console.cluster_status());
     let module = cluster_status.module(&name).ok_or_else(|| page::words::not_found(l, &name))?;
+    // A node with a slow state disk must not delay the switches of the others.
+    let mut pauses = Vec::new();
     for node in &module.members {
-        let Some(status) = cluster_status.status(node, &name) else { continue };
-        let paused = pause(&visit, node, status, &form).await;
+        if let Some(status) = cluster_status.status(node, &name) {
+            pauses.push(pause(&visit, node, status, &form).map(move |paused| (node, paused)));
+        }
+    }
+    for (node, paused) in join_all(pauses).await {
         paused.map_err(|error| words::not_done(l, node, error))?;
     }
     Ok(FormAnswer::Show(Html::default()))
@@ -153,26 +164,29 @@ async fn pause(
     let mut switches = &wanted - &switched_off(status);
     switches.extend(console.shared.get::<Pause>(&key).into_iter().flat_map(|old| old.switches));
     let until_ms = now_ms() + form.seconds.min(SECONDS_MAX) * 1_000;
-    let pause = Pause { module: status.name.clone(), node: node.to_owned(), switches, until_ms };
+    let (module, node) = (status.name.clone(), node.to_owned());
+    let pause = Pause { module, node, switches, until_ms, retry_ms: 0 };
     console.shared.set(&key, &pause).await?;
-    pause.switch(console, &visit.caller().0, false).await
+    pause.switch(console, &visit.caller().0, false).await.map(drop)
 }
 
 pub(super) async fn end(visit: Visit, Path(name): Path<String>) -> FormResult {
     let (l, cluster_status) = (visit.language, visit.console.cluster_status());
     let module = cluster_status.module(&name).ok_or_else(|| page::words::not_found(l, &name))?;
     for node in &module.members {
-        let Some(switches) = cluster_status.status(node, &name).map(switched_off) else {
+        let (shared, key) = (&visit.console.shared, key(&name, node));
+        let Some(mut switches) = cluster_status.status(node, &name).map(switched_off) else {
             // The node is not responding. Mark its maintenance as expired, so that the maintenance
             // ends when the node is back.
-            let (shared, key) = (&visit.console.shared, key(&name, node));
             if let Some(pause) = shared.get::<Pause>(&key) {
                 let due = shared.set(&key, &Pause { until_ms: 0, ..pause }).await;
                 due.map_err(|error| words::not_done(l, node, error))?;
             }
             continue;
         };
-        let pause = Pause { module: name.clone(), node: node.clone(), switches, until_ms: 0 };
+        switches.extend(shared.get::<Pause>(&key).into_iter().flat_map(|old| old.switches));
+        let pause =
+            Pause { module: name.clone(), node: node.clone(), switches, until_ms: 0, retry_ms: 0 };
         let ended = pause.end(&visit.console, &visit.caller().0).await;
         ended.map_err(|error| words::not_done(l, node, error))?;
     }
@@ -180,17 +194,36 @@ pub(super) async fn end(visit: Visit, Path(name): Path<String>) -> FormResult {
 }
 
 impl Pause {
-    async fn switch(&self, console: &Console, person: &str, on: bool) -> Result<()> {
+    /// Sends all switches at once, because each reply may wait for the state disk.
+    async fn switch(&self, console: &Console, person: &str, on: bool) -> Result<CommandReceipt> {
         let client = console.client(&self.node).on_behalf(person);
+        let mut requests = Vec::new();
         for switch in &self.switches {
-            client.switch(&self.module, *switch, on).await?;
+            requests.push(client.switch(&self.module, *switch, on));
         }
-        Ok(())
+        let mut is_unstored = false;
+        for receipt in join_all(requests).await {
+            is_unstored |= receipt?.is_unstored;
+        }
+        Ok(CommandReceipt { is_unstored })
     }
 
+    /// The pause remains until the node has stored its switches, because a crash would otherwise
+    /// leave them off for ever.
     async fn end(&self, console: &Console, person: &str) -> Result<()> {
-        self.switch(console, person, true).await?;
-        Ok(console.shared.remove(&key(&self.module, &self.node)).await?)
+        let key = key(&self.module, &self.node);
+        let shared_end = || console.shared.get::<Self>(&key).map(|it| it.until_ms);
+        let before = shared_end();
+        let receipt = self.switch(console, person, true).await?;
+        // A maintenance that began in the meantime has its own end.
+        if shared_end().is_some_and(|end| Some(end) != before) {
+            return Ok(());
+        }
+        if receipt.is_unstored {
+            let due = Self { until_ms: 0, retry_ms: now_ms() + RETRY_MS, ..self.clone() };
+            return Ok(console.shared.set(&key, &due).await?);
+        }
+        Ok(console.shared.remove(&key).await?)
     }
 }
 
@@ -205,7 +238,7 @@ pub(crate) async fn keep(console: Arc<Console>) {
         tokio::time::sleep(PERIOD).await;
         for pause in console.shared.under::<Pause>(PREFIX).into_values() {
             let delay = if pause.node == console.own_name() { 0 } else { DEPUTY_DELAY_MS };
-            if now_ms() >= pause.until_ms + delay
+            if now_ms() >= pause.until_ms.max(pause.retry_ms) + delay
                 && console.cluster_status().status(&pause.node, &pause.module).is_some()
                 && let Err(error) = pause.end(&console, "end of maintenance").await
             {

@@ -23,14 +23,14 @@ use axum::{
 use havre_core::{
     checks_record::MaintenanceSwitch,
     config::{layout::LayoutId, module::ServiceMode},
-    effect::{Command, ModuleCommand, Record},
+    effect::{ModuleCommand, Record},
     ids::{ModuleId, NodeId},
     reconfiguration::arrival::{arrival_record, precopied_record},
     status::State as ModuleState,
 };
 use havre_runtime::{
     api::{
-        client::{AdminClient, StagePurpose},
+        client::{AdminClient, ClientError, StagePurpose},
         routes::RefusedRequest,
     },
     node::server::on_a_thread,
@@ -289,11 +289,11 @@ async fn install(console: &Console, module: OfferedModule, package: Vec<u8>) -> 
     }
     own.apply_staged(&name).await?;
     if let Some(on) = boot {
-        console
-            .api
-            .inbox
-            .ask(Command::Switch { module: id, switch: MaintenanceSwitch::Boot, on })
-            .await?;
+        match own.switch(&name, MaintenanceSwitch::Boot, on).await {
+            // The switch is refused if `userconfig.xml` decides about the boot.
+            Ok(_) | Err(ClientError::Refused(_)) => {}
+            Err(error) => return Err(error.into()),
+        }
     }
     if is_started {
         own.give(&name, ModuleCommand::Start, None).await?;
