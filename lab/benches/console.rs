@@ -20,7 +20,7 @@ use havre_lab::{
     demo,
     machines::{is_installed, pair::LaboratoryPair},
 };
-use havre_runtime::node::daemon::CONSOLE_PORT_DEFAULT;
+use havre_runtime::{node::daemon::CONSOLE_PORT_DEFAULT, system::process_status::ProcessStatus};
 
 const LIMIT: Duration = Duration::from_secs(60);
 const PAGES: usize = 50;
@@ -96,10 +96,7 @@ fn revision(event: &str) -> Option<u64> {
 
 /// Measures the CPU usage and the memory of a process while the cluster is idle.
 fn cost(pid: u32) -> Result<String> {
-    let ticks = || -> Result<u64> {
-        let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
-        Ok(stat.split(' ').skip(13).take(2).map(str::parse::<u64>).sum::<Result<_, _>>()?)
-    };
+    let ticks = || ProcessStatus::read(pid).map(|it| it.cpu_ticks).context("it is not running");
     let before = ticks()?;
     sleep(WATCHED);
     // A tick is a hundredth of a second.

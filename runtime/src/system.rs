@@ -5,6 +5,7 @@
 //! - [`host`] has the paths, program names and commands that differ between the two systems.
 //! - [`plain`] safely reads files whose paths come from a user.
 //! - [`probe`] runs the tests of a module's checkers.
+//! - [`process_status`] reads what Linux reports about a process.
 //! - [`script`] defines the arguments, environment and output handling of a module's scripts.
 //! - [`storage`] tests whether a disk works.
 //! - [`store`] writes small records durably and atomically.
@@ -15,6 +16,7 @@ pub mod filter;
 pub mod host;
 pub mod plain;
 pub mod probe;
+pub mod process_status;
 pub mod script;
 pub mod storage;
 pub mod store;

@@ -3,6 +3,7 @@
 use std::{fs, time::Duration};
 
 use anyhow::{Context, Result};
+use havre_runtime::system::process_status::ProcessStatus;
 
 /// The unit of the CPU times in `/proc`.
 const TICK: Duration = Duration::from_millis(10);
@@ -73,14 +74,8 @@ pub(super) fn own_time() -> Duration {
 
 /// Returns the CPU time that all threads of a process have used so far.
 pub(super) fn cpu_time(pid: u32) -> Result<Duration> {
-    let stat =
-        fs::read_to_string(format!("/proc/{pid}/stat")).context("the daemon is not running")?;
-    // Skip the process name, which may contain any character. User time and system time are fields
-    // 14 and 15.
-    let rest = stat.rsplit_once(')').map_or("", |(_, rest)| rest);
-    let fields: Vec<&str> = rest.split_whitespace().collect();
-    let field = |number: usize| fields.get(number - 3).and_then(|f| f.parse::<u32>().ok());
-    Ok(TICK * (field(14).context("user time")? + field(15).context("system time")?))
+    let process = ProcessStatus::read(pid).context("the daemon is not running")?;
+    Ok(TICK * u32::try_from(process.cpu_ticks)?)
 }
 
 /// Returns a number from `/proc/PID/status`, such as `VmRSS:` in KiB.

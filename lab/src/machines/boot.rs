@@ -11,6 +11,7 @@ use std::{
 };
 
 use havre_linux::fuse::{MountedFileSystem, is_replicated};
+use havre_runtime::system::process_status::ProcessStatus;
 use rustix::{
     process::{Pid, Signal, WaitOptions, kill_process, waitpid},
     thread::{LinkNameSpaceType, UnshareFlags},
@@ -162,9 +163,9 @@ impl RunningMachine {
     /// itself when its child is stopped, and must be resumed before it can reap that child.
     fn visitors(&self) -> io::Result<Vec<Pid>> {
         let visitor = |pid: Pid| {
-            let parent = stat_field(pid.as_raw_pid(), 1)?;
-            let name = fs::read_to_string(format!("/proc/{parent}/comm")).ok()?;
-            Pid::from_raw(parent.parse().ok()?).filter(|_| name == "nsenter\n")
+            let parent = ProcessStatus::read(pid.as_raw_pid())?.parent;
+            let name = ProcessStatus::read(parent)?.name;
+            Pid::from_raw(parent).filter(|_| name == b"nsenter")
         };
         Ok(self.living()?.into_iter().filter_map(visitor).collect())
     }
@@ -206,14 +207,7 @@ fn abort_mounts(process: Pid) {
 
 /// Returns whether a process has exited, whether or not its parent has reaped it.
 fn has_ended(pid: i32) -> bool {
-    matches!(stat_field(pid, 0).as_deref(), None | Some("Z" | "X"))
-}
-
-/// Returns a field of a process's `stat` file. Field 0 is the state, and field 1 is the parent.
-fn stat_field(pid: i32, index: usize) -> Option<String> {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    // The state follows the name, which is in parentheses and may contain any character.
-    stat.rsplit_once(')')?.1.split_whitespace().nth(index).map(str::to_owned)
+    ProcessStatus::read(pid).is_none_or(|it| it.has_ended)
 }
 
 fn resume(processes: &[Pid]) {

@@ -9,6 +9,7 @@
 use std::{cell::Cell, io, os::fd::OwnedFd};
 
 use havre_core::time::Instant;
+use havre_runtime::system::process_status::ProcessStatus;
 use rustix::{
     io::Errno,
     time::{
@@ -89,8 +90,7 @@ impl BootTimer {
 
 /// Returns when process 1 started, in hundredths of a second since the boot.
 pub(crate) fn init_start_ticks() -> Option<u64> {
-    let status = std::fs::read_to_string("/proc/1/stat").ok()?;
-    status.rsplit_once(')')?.1.split_whitespace().nth(19)?.parse().ok()
+    ProcessStatus::read(1).map(|it| it.start_ticks)
 }
 
 #[cfg(test)]

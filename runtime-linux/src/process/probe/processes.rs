@@ -10,9 +10,12 @@ use std::{
 };
 
 use havre_core::config::pattern;
-use havre_runtime::system::probe::{
-    KillLevel, ProbeError,
-    processes::{ProcessOrigin, ProcessSearch},
+use havre_runtime::system::{
+    probe::{
+        KillLevel, ProbeError,
+        processes::{ProcessOrigin, ProcessSearch},
+    },
+    process_status::ProcessStatus,
 };
 use regex::bytes::Regex;
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
@@ -64,9 +67,8 @@ impl ProcessPattern {
     /// Returns whether the process is running and matches the pattern. A command line that does not
     /// arrive in time matches, because the application may be the process that waits for a disk.
     fn matches(&self, pid: u32) -> bool {
-        let Ok(stat) = fs::read(format!("/proc/{pid}/stat")) else { return false };
-        let Some((name, state)) = name_and_state(&stat) else { return false };
-        if matches!(state, b'Z' | b'X' | b'x') || !self.matches_name(name) {
+        if !ProcessStatus::read(pid).is_some_and(|it| !it.has_ended && self.matches_name(&it.name))
+        {
             return false;
         }
         let Some(regex) = &self.arg_regex else { return true };
@@ -150,14 +152,6 @@ fn command_line(pid: u32) -> io::Result<Vec<u8>> {
     Ok(line)
 }
 
-/// Parses the command name and state from `pid (name) S ...` (proc_pid_stat(5)). The name may
-/// contain parentheses.
-fn name_and_state(stat: &[u8]) -> Option<(&[u8], u8)> {
-    let open = stat.iter().position(|byte| *byte == b'(')?;
-    let close = stat.iter().rposition(|byte| *byte == b')')?;
-    Some((stat.get(open + 1..close)?, *stat.get(close + 2)?))
-}
-
 /// The processes of one checker.
 #[derive(Debug, Clone)]
 pub struct LinuxProcesses {
@@ -233,12 +227,6 @@ mod tests {
             std::thread::sleep(Duration::from_millis(10));
         }
         panic!("{expected} processes are not seen: {:?}", count(pattern));
-    }
-
-    #[test]
-    fn names_may_contain_parentheses_and_states_are_found_behind_them() {
-        assert_eq!(name_and_state(b"7 (a) b) S 1 2"), Some((&b"a) b"[..], b'S')));
-        assert_eq!(name_and_state(b"7 (x"), None);
     }
 
     #[test]

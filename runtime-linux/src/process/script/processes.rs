@@ -17,6 +17,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use havre_runtime::system::process_status::ProcessStatus;
 use rustix::process::{Pid, Signal, kill_process};
 use tracing::info;
 
@@ -111,7 +112,8 @@ impl ProcessTracker {
         let count = u32::try_from(killed.len()).unwrap_or(u32::MAX);
         let begun = Instant::now();
         loop {
-            killed.retain(|pid| ProcessStatus::read(*pid).is_some_and(|process| !process.ended));
+            killed
+                .retain(|pid| ProcessStatus::read(*pid).is_some_and(|process| !process.has_ended));
             if killed.is_empty() {
                 return Ok(count);
             } else if begun.elapsed() > limit {
@@ -169,7 +171,7 @@ fn make_group(path: &Path) -> io::Result<PathBuf> {
 /// Returns the members of a group that have not exited.
 fn members(path: &Path) -> io::Result<BTreeSet<i32>> {
     let mut members = counted(path)?;
-    members.retain(|pid| !ProcessStatus::read(*pid).is_none_or(|process| process.ended));
+    members.retain(|pid| !ProcessStatus::read(*pid).is_none_or(|process| process.has_ended));
     Ok(members)
 }
 
@@ -184,26 +186,6 @@ fn counted(path: &Path) -> io::Result<BTreeSet<i32>> {
     }
 }
 
-/// The fields of `/proc/PID/stat` that are needed here.
-struct ProcessStatus {
-    ended: bool,
-    parent: i32,
-    session: i32,
-}
-
-impl ProcessStatus {
-    fn read(pid: i32) -> Option<Self> {
-        let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-        // The name, in parentheses, may contain any character.
-        let (_, rest) = stat.rsplit_once(')')?;
-        let mut fields = rest.split_ascii_whitespace();
-        let ended = matches!(fields.next()?, "Z" | "X");
-        let parent = fields.next()?.parse().ok()?;
-        let session = fields.nth(1)?.parse().ok()?;
-        Some(Self { ended, parent, session })
-    }
-}
-
 fn of_sessions(key: &str, sessions: &BTreeSet<i32>) -> io::Result<BTreeSet<i32>> {
     let marker = format!("{MARKER}={key}");
     let marked = |pid: i32| {
@@ -215,7 +197,7 @@ fn of_sessions(key: &str, sessions: &BTreeSet<i32>) -> io::Result<BTreeSet<i32>>
         let name = entry?.file_name();
         if let Some(pid) = name.to_str().and_then(|n| n.parse().ok())
             && let Some(process) = ProcessStatus::read(pid)
-            && !process.ended
+            && !process.has_ended
         {
             all.push((pid, process));
         }
