@@ -12,10 +12,9 @@ use super::{api, plan, points::POINT_TAG, restic::Restic};
 use crate::{context::Console, exchange};
 
 const PREFIX: &str = "backup/repository/";
-/// The limit for restic's short commands. It is below the timeout of requests between nodes.
+/// How long restic's short commands may make no progress.
 const STALL_LIMIT: Duration = Duration::from_secs(12);
-/// How long the test of one node waits for the tests of the others. Together with [`STALL_LIMIT`],
-/// it is below the timeout of the request that asks for the test.
+/// How long the test of one node waits for the tests of the others.
 const TURN_WAIT_MAX: Duration = Duration::from_secs(6);
 const TEXT_BYTES_MAX: usize = 4_096;
 

@@ -14,7 +14,7 @@ use std::{
 
 use anyhow::{Context as _, Result, anyhow, bail};
 
-use havre_runtime::terminal;
+use havre_runtime::{system::process_status::ProcessStatus, terminal};
 
 use super::BackupRepository;
 
@@ -106,21 +106,19 @@ impl<'a> Restic<'a> {
 
     /// Returns `None` if restic was ended because it made no progress.
     fn wait(&self, child: &mut Child) -> io::Result<Option<ExitStatus>> {
-        let (mut counted, mut moved_at) = (0, Instant::now());
-        let (mut ticks, mut computed_at) = (0, moved_at);
-        while moved_at.max(computed_at).elapsed() < self.stall_limit {
+        let begun = Instant::now();
+        let mut progress = ResticProgress::default();
+        while progress.silence(begun.elapsed()) < self.stall_limit {
             if let Some(status) = child.try_wait()? {
                 return Ok(Some(status));
             }
             let counters = std::fs::read_to_string(format!("/proc/{}/io", child.id()));
             let read = counters.ok().and_then(|it| it.split_whitespace().nth(1)?.parse().ok());
-            if let Some(read) = read.filter(|read| *read >= counted + PROGRESS_BYTES) {
-                (counted, moved_at) = (read, Instant::now());
+            if let Some(read) = read.filter(|read| progress.note_read(begun.elapsed(), *read)) {
                 (self.progress)(format!("restic has read {}.", terminal::bytes(read)));
             }
-            let used = cpu_ticks(child).filter(|used| *used >= ticks + PROGRESS_TICKS);
-            if let Some(used) = used.filter(|_| moved_at.elapsed() < COMPUTING_LIMIT) {
-                (ticks, computed_at) = (used, Instant::now());
+            if let Some(process) = ProcessStatus::read(child.id()) {
+                progress.note_computed(begun.elapsed(), process.cpu_ticks);
             }
             std::thread::sleep(POLL);
         }
@@ -145,11 +143,34 @@ impl<'a> Restic<'a> {
     }
 }
 
-/// Returns the CPU time of a process: the fields `utime` and `stime` of proc_pid_stat(5).
-fn cpu_ticks(child: &Child) -> Option<u64> {
-    let stat = std::fs::read_to_string(format!("/proc/{}/stat", child.id())).ok()?;
-    let fields = stat.rsplit_once(')')?.1.split_whitespace();
-    fields.skip(11).take(2).map(|it| it.parse::<u64>().ok()).sum()
+/// What restic had done when it last made progress. Times count from restic's start.
+#[derive(Default)]
+struct ResticProgress {
+    bytes: u64,
+    read_at: Duration,
+    ticks: u64,
+    computed_at: Duration,
+}
+
+impl ResticProgress {
+    /// Returns whether having read `bytes` in all is progress.
+    fn note_read(&mut self, now: Duration, bytes: u64) -> bool {
+        let is_progress = bytes >= self.bytes + PROGRESS_BYTES;
+        if is_progress {
+            (self.bytes, self.read_at) = (bytes, now);
+        }
+        is_progress
+    }
+
+    fn note_computed(&mut self, now: Duration, ticks: u64) {
+        if ticks >= self.ticks + PROGRESS_TICKS && now < self.read_at + COMPUTING_LIMIT {
+            (self.ticks, self.computed_at) = (ticks, now);
+        }
+    }
+
+    fn silence(&self, now: Duration) -> Duration {
+        now.saturating_sub(self.read_at.max(self.computed_at))
+    }
 }
 
 /// Returns a file in memory, and a path by which a child process can open it.
@@ -190,25 +211,19 @@ pub fn pattern_of(path: &Path) -> String {
     pattern
 }
 
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn a_process_that_computes_has_not_stalled() -> Result<()> {
-        let repository = BackupRepository {
-            name: "office".into(),
-            location: "/nowhere".into(),
-            password: String::new(),
-            environment: Default::default(),
-            append_only: false,
-        };
-        let restic = Restic::new(&repository, Path::new("/"), Duration::from_secs(5));
-        let is_waited_for = |line| -> Result<bool> {
-            Ok(restic.wait(&mut Command::new("bash").args(["-c", line]).spawn()?)?.is_some())
-        };
-        assert!(is_waited_for("while ((SECONDS < 7)); do :; done")?);
-        assert!(!is_waited_for("exec sleep 60")?);
-        Ok(())
+    fn computing_is_progress_only_for_a_limited_time() {
+        let (mut progress, second) = (ResticProgress::default(), Duration::from_secs(1));
+        progress.note_computed(second * 10, PROGRESS_TICKS);
+        progress.note_computed(second * 20, PROGRESS_TICKS + 1);
+        assert_eq!(progress.silence(second * 20), second * 10);
+        progress.note_computed(COMPUTING_LIMIT, PROGRESS_TICKS * 2);
+        assert_eq!(progress.silence(COMPUTING_LIMIT), COMPUTING_LIMIT - second * 10);
+        assert!(progress.note_read(COMPUTING_LIMIT, PROGRESS_BYTES));
+        assert_eq!(progress.silence(COMPUTING_LIMIT), Duration::ZERO);
     }
 }

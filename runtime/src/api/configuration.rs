@@ -46,10 +46,10 @@ use crate::{
 pub(super) const SCRIPTS_LIMIT: Duration = SETUP_LIMIT.saturating_mul(2);
 
 /// Returns the timeout for a request to `path`. The routes of this file get more time than `usual`,
-/// because they may run scripts before they reply. So does the route that runs `restic init`.
+/// because they may run scripts before they reply. So do the routes that run restic.
 pub(super) fn grace_period(path: &str, usual: Duration) -> Duration {
-    let is_slow =
-        path.starts_with("/api/v1/configurations/") || path == "/api/v1/backup-repositories";
+    let is_slow = path.starts_with("/api/v1/configurations/")
+        || path.starts_with("/api/v1/backup-repositories");
     if is_slow { usual + SCRIPTS_LIMIT } else { usual }
 }
 
@@ -259,6 +259,7 @@ mod tests {
     fn only_requests_that_may_run_scripts_have_more_time() {
         let usual = Duration::from_secs(1);
         assert!(grace_period("/api/v1/configurations/db/apply", usual) > SCRIPTS_LIMIT);
+        assert!(grace_period("/api/v1/backup-repositories/office/probe", usual) > usual);
         let module_named_configurations = "/api/v1/modules/configurations/log";
         assert_eq!(grace_period(module_named_configurations, usual), usual);
     }
