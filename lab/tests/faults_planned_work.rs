@@ -277,8 +277,9 @@ fn a_switch_warns_until_the_state_disk_has_stored_it() {
     let site = short_lived_on_node2("600", "alone");
     let records = site.cluster.state_dir(1).join("records").display().to_string();
     site.shell(1, &format!("mount --bind -o ro {records} {records}"));
-    let warning = site.does(1, "failover db off");
-    assert!(warning.contains("has not stored this command"), "{warning}");
+    let warning = site.does(1, "-H node2,node1 failover db off");
+    assert_eq!(warning.matches("has not stored this command").count(), 1, "{warning}");
+    assert_eq!(site.status(0, "db").checks.switches.failover, Some(false));
     site.shell(1, &format!("umount {records}"));
     assert_eq!(site.does(1, "failover db on"), "");
 }
@@ -297,8 +298,7 @@ fn a_stop_that_a_crash_has_interrupted_leaves_no_mount() {
         records.save(&Record::Module { module, record }).expect("writes");
         site.start(node);
         site.reaches(node, "db", &[State::Stop]);
-        let line = format!("touch {files}/edited 2>&1 || true");
-        until(|| site.shell(node, &line).is_empty().then_some(()), || site.shell(node, &line));
+        site.shell(node, &format!("touch {files}/edited"));
     }
 }
 

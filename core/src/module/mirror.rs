@@ -271,6 +271,7 @@ pub struct Mirror {
     /// Whether `start_prim` has run and no `stop_prim` has succeeded after it. See
     /// `mirror/leftovers.rs`.
     is_stop_owed: bool,
+    mounts: leftovers::LeftoverMounts,
     promotion: PromotionStage,
     deferred: Option<DeferredGeneration>,
     failback: Option<Failback>,
@@ -360,6 +361,7 @@ impl Mirror {
             stop_goal: None,
             leaving_is_forced: false,
             is_stop_owed: owed.stop,
+            mounts: leftovers::LeftoverMounts::Absent,
             promotion: PromotionStage::None,
             deferred: None,
             failback: owed.failback.then(|| Failback::owed(now)),

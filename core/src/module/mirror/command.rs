@@ -33,7 +33,9 @@ const DISCOVERY_PULSES: u32 = 4;
 impl Mirror {
     pub(super) fn refusal(&self, command: ModuleCommand) -> Option<CommandRefusal> {
         let stopped = match self.mode {
-            MirrorMode::Fencing { .. } => self.runner.start_after_cleaning == Some(false),
+            MirrorMode::Fencing { .. } => {
+                self.runner.start_after_cleaning == Some(false) && self.runner.pending.is_none()
+            }
             _ => self.mode == MirrorMode::Stopped,
         };
         let (state, phase) = self.shown();

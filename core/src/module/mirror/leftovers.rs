@@ -8,13 +8,36 @@
 
 use super::{Mirror, MirrorAction};
 use crate::{
+    effect::VolumeRequest,
     machine::Out,
     module::{procedure, runner::ModuleKind},
     mutant::{self, Mutant},
     time::Instant,
 };
 
+/// The mounts that an earlier daemon may have left over the replicated directories.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub(super) enum LeftoverMounts {
+    Absent,
+    Possible,
+    Removing,
+}
+
 impl Mirror {
+    /// Begins to remove the mounts, which would keep everyone from using the stopped copy. Returns
+    /// whether the cleanup must wait for that. An unhealthy disk ends the wait.
+    pub(super) fn removes_mounts(&mut self, now: Instant, out: &mut Out<MirrorAction>) -> bool {
+        let is_due = self.mounts == LeftoverMounts::Possible
+            && self.runner.start_after_cleaning == Some(false);
+        self.mounts = if is_due { LeftoverMounts::Removing } else { LeftoverMounts::Absent };
+        if is_due {
+            let op = self.volume(VolumeRequest::Close { clean: false }, out);
+            self.blockable.insert(op, now);
+            self.fencing.insert(op);
+        }
+        is_due
+    }
+
     pub(super) fn has_leftovers(&self) -> bool {
         self.is_stop_owed
             && !self.application
@@ -25,7 +48,7 @@ impl Mirror {
     /// Runs `stop_prim` again if necessary. A restarted daemon calls this function after it has
     /// killed the application processes from its previous run.
     pub(super) fn end_leftovers(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
-        if self.has_leftovers() {
+        if self.has_leftovers() && self.mounts != LeftoverMounts::Removing {
             return self.begin(now, procedure::end_leftovers(), out);
         }
         self.cleaned(now, out);

@@ -8,9 +8,12 @@
 //! The new generation is [deferred](super::deferral) until the data path is open. If that takes
 //! longer than `disktimeout`, the node is fenced, and the peer still has every acknowledged write.
 
-use super::{Mirror, MirrorAction, MirrorMode, MirrorRecordPurpose, health::AwaitedProof};
+use super::{
+    Mirror, MirrorAction, MirrorMode, MirrorRecordPurpose, health::AwaitedProof,
+    leftovers::LeftoverMounts,
+};
 use crate::{
-    effect::{Outcome, ScriptName, VolumeRequest},
+    effect::{Outcome, ScriptName},
     event::{Actor, EventKind, ModuleAction},
     generation::{CopyState, Generation, Origin},
     ids::Epoch,
@@ -38,6 +41,11 @@ impl Mirror {
         self.runner.start_after_cleaning = Some(start);
         let record = self.runner.record_writer.durable();
         self.is_stop_owed |= record.started && record.was_primary;
+        if self.settings.procedure_options.replicated
+            && (record.started || record.is_stop_requested)
+        {
+            self.mounts = LeftoverMounts::Possible;
+        }
         if start && !record.started {
             // With `boot="on"`, drop any pending failback and try to start the application again.
             self.failback = None;
@@ -70,17 +78,13 @@ impl Mirror {
     /// Enters STOP after everything from the daemon's previous run has been removed. Then starts
     /// the module if required.
     pub(super) fn cleaned(&mut self, now: Instant, out: &mut Out<MirrorAction>) {
+        if self.removes_mounts(now, out) {
+            return;
+        }
         let start = self.runner.start_after_cleaning.take();
         self.transition(now, MirrorMode::Stopped, StateReason::DaemonStarted, out);
         if start == Some(true) {
-            return self.start(now, RequestedRole::None, Actor::Boot, out);
-        }
-        // The earlier daemon's mounts would keep everyone from using the stopped copy.
-        let record = self.runner.record_writer.durable();
-        if self.settings.procedure_options.replicated
-            && (record.started || record.is_stop_requested)
-        {
-            self.volume(VolumeRequest::Close { clean: false }, out);
+            self.start(now, RequestedRole::None, Actor::Boot, out);
         }
     }
 
