@@ -99,6 +99,8 @@ pub enum ModuleInput {
     },
     /// The delay before an automatic start has elapsed.
     Started,
+    /// The module is not started after this boot, although its record may say that it runs.
+    StaysStopped,
     /// A heartbeat arrived from the peer of a mirror.
     Heard {
         link: LinkId,

@@ -18,7 +18,7 @@ use self::{
 use crate::{
     checks::ChecksCommand,
     config::{cluster::ClusterConfig, module::BootPolicy},
-    effect::{Answer, Command, Effect, NodeInput, NodeRestraint, Route, SavedState},
+    effect::{Answer, Command, Effect, ModuleCommand, NodeInput, NodeRestraint, Route, SavedState},
     event::{Event, EventKind},
     filter::explain::explain,
     ids::{Incarnation, LinkId, ModuleId, NodeId, RequestId},
@@ -174,6 +174,9 @@ impl Node {
             let running = saved.running.get(&id).copied();
             let start = starts && !delayed;
             module.handle(now, module::ModuleInput::Booted { start, running }, out);
+            if !starts && running.is_none() {
+                module.handle(now, module::ModuleInput::StaysStopped, out);
+            }
             self.restrain_new(now, id, &mut module, out);
             self.modules.insert(id, module);
         }
@@ -324,18 +327,8 @@ impl Node {
                 };
                 out.push(Effect::Answer { request, answer });
             }
-            Command::Module { module: id, command: module_command } => {
-                match self.modules.get_mut(&id) {
-                    Some(module) => {
-                        self.boots.remove(&id);
-                        module.handle(
-                            now,
-                            module::ModuleInput::Commanded(request, module_command),
-                            out,
-                        );
-                    }
-                    None => out.push(Effect::Answer { request, answer: unknown_module(id) }),
-                }
+            Command::Module { module, command } => {
+                self.command_module(now, request, module, command, out);
             }
             Command::ModuleBy { module, command: module_command, detector } => {
                 let input = ModuleChecksInput::Detected(request, module_command, detector);
@@ -359,6 +352,28 @@ impl Node {
                 self.command_checks(now, request, module, ChecksCommand::Loop(verb), out);
             }
         }
+    }
+
+    fn command_module(
+        &mut self,
+        now: Instant,
+        request: RequestId,
+        id: ModuleId,
+        command: ModuleCommand,
+        out: &mut Out<Effect>,
+    ) {
+        let Some(module) = self.modules.get_mut(&id) else {
+            return out.push(Effect::Answer { request, answer: unknown_module(id) });
+        };
+        // Only a stop cancels a delayed start, because any other command may be refused.
+        match command {
+            ModuleCommand::Stop | ModuleCommand::ForceStop if self.boots.remove(&id).is_some() => {
+                module.handle(now, module::ModuleInput::StaysStopped, out);
+            }
+            ModuleCommand::Shutdown => drop(self.boots.remove(&id)),
+            _ => {}
+        }
+        module.handle(now, module::ModuleInput::Commanded(request, command), out);
     }
 
     fn command_checks(

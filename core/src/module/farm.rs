@@ -440,8 +440,11 @@ impl Machine for FarmModule {
             ModuleInput::Started => {
                 if self.mode == FarmMode::Stopped {
                     self.obey(now, ModuleCommand::Start, Actor::Boot, out);
+                } else {
+                    self.runner.start_when_cleaned();
                 }
             }
+            ModuleInput::StaysStopped => self.stay_stopped(out),
             ModuleInput::HeardFarm { from, link, heard, summary } => {
                 self.heard(now, (from, link), heard, summary, out);
             }

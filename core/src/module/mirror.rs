@@ -111,6 +111,8 @@ pub enum MirrorInput {
     },
     /// The delay before an automatic start has elapsed.
     Started,
+    /// The module is not started after this boot, although its record may say that it runs.
+    StaysStopped,
     /// The peer's latest heartbeat arrived with this summary of the module.
     Summary(MirrorSummary),
     /// The peer's heartbeats started (`true`) or stopped (`false`) arriving.
@@ -395,8 +397,11 @@ impl Mirror {
                 if self.mode == MirrorMode::Stopped {
                     self.cancel_failback(&Actor::Boot);
                     self.start(now, RequestedRole::None, Actor::Boot, out);
+                } else {
+                    self.runner.start_when_cleaned();
                 }
             }
+            MirrorInput::StaysStopped => self.stay_stopped(out),
             MirrorInput::Summary(summary) => self.heard(now, summary, out),
             MirrorInput::PeerAlive(alive) => self.peer_alive(now, alive, out),
             MirrorInput::LinkChanged(name, up) if name == self.settings.flow_name => {

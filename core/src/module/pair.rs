@@ -432,6 +432,9 @@ impl Machine for MirrorModule {
                 self.send_to_mirror(now, mirror::MirrorInput::Booted { start, running })
             }
             ModuleInput::Started => self.send_to_mirror(now, mirror::MirrorInput::Started),
+            ModuleInput::StaysStopped => {
+                self.send_to_mirror(now, mirror::MirrorInput::StaysStopped)
+            }
             ModuleInput::Claimed(claim) => {
                 self.send_to_mirror(now, mirror::MirrorInput::Claimed(claim))
             }

@@ -372,6 +372,13 @@ pub trait ModuleKind {
         }
     }
 
+    /// Keeps the next daemon from continuing a module that last ran before the boot.
+    fn stay_stopped(&mut self, out: &mut Out<Self::Action>) {
+        if self.runner().record_writer.durable().shall_continue() {
+            self.persist(vec![RecordChange::StopRequested(true)], Self::APPLICATION, out);
+        }
+    }
+
     /// Stores a command until the running procedure has ended.
     fn defer_command(&mut self, now: Instant, command: ModuleCommand, by: Actor) {
         let limit = self.scripts().nice_stop_timeout;

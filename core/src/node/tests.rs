@@ -6,7 +6,7 @@ use super::*;
 use crate::{
     checks_record::ChecksRecord,
     config,
-    effect::{ModuleCommand, ModuleRecord, Outcome},
+    effect::{ModuleCommand, ModuleRecord, Outcome, Record, VolumeRequest},
     event::ModuleAction,
     wire::message::Claim,
 };
@@ -27,9 +27,13 @@ fn node() -> Node {
 }
 
 fn unbooted() -> Node {
+    unbooted_with(MODULE)
+}
+
+fn unbooted_with(module: &str) -> Node {
     let file = Path::new("test.xml");
     let cluster = config::cluster::parse(file, CLUSTER).expect("the cluster is correct").value;
-    let module = config::module::parse(file, MODULE, &cluster, &BTreeMap::new());
+    let module = config::module::parse(file, module, &cluster, &BTreeMap::new());
     let config = module.expect("the module is correct").value;
     let setup = ModuleSetup { name: "app".into(), signature: 7, config };
     let modules = BTreeMap::from([(M, setup)]);
@@ -114,7 +118,7 @@ fn a_mirror_ignores_heartbeats_and_claims_from_other_pairs() {
 fn a_module_that_does_not_start_at_boot_continues_in_its_role_after_a_restart() {
     let mut record = ModuleRecord { started: true, ..ModuleRecord::blank() };
     record.unfinished.is_second_requested = true;
-    let saved = SavedState { modules: BTreeMap::from([(M, record)]), ..SavedState::default() };
+    let saved = saved_with(record);
     for (origin, expected) in
         [(DaemonOrigin::Boot, None), (DaemonOrigin::Restart, Some(ModuleAction::Second))]
     {
@@ -134,6 +138,71 @@ fn a_module_that_does_not_start_at_boot_continues_in_its_role_after_a_restart() 
         }
         assert_eq!(called, expected, "{origin:?}");
     }
+}
+
+fn saved_with(record: ModuleRecord) -> SavedState {
+    SavedState { modules: BTreeMap::from([(M, record)]), ..SavedState::default() }
+}
+
+#[test]
+fn a_module_that_has_not_started_at_boot_is_not_continued_by_the_next_daemon() {
+    for (boot, continues) in [(r#"boot="off""#, false), (r#"boot="auto" boot_delay="60""#, true)] {
+        let mut node = unbooted_with(&MODULE.replace("<service", &format!("<service {boot}")));
+        let mut record = ModuleRecord { started: true, ..ModuleRecord::blank() };
+        let (saved, mut out) = (saved_with(record.clone()), Out::new());
+        node.handle(now(0), NodeInput::Booted { incarnation: RUN, saved }, &mut out);
+        let mut effects = Vec::from_iter(out.drain());
+        while !effects.is_empty() {
+            for effect in &effects {
+                if let Effect::Persist { record: Record::Module { record: new, .. }, .. } = effect {
+                    record = new.clone();
+                }
+            }
+            effects = complete(&mut node, effects, now(0));
+        }
+        assert_eq!(record.shall_continue(), continues, "{boot}");
+    }
+}
+
+#[test]
+fn a_delayed_start_outlasts_a_slow_cleanup_and_a_refused_command() {
+    let boot = r#"<service boot="on" boot_delay="1""#;
+    let (mut node, mut out) = (unbooted_with(&MODULE.replace("<service", boot)), Out::new());
+    let saved = SavedState::default();
+    node.handle(now(0), NodeInput::Booted { incarnation: RUN, saved }, &mut out);
+    let command = Command::Module { module: M, command: ModuleCommand::Swap };
+    node.handle(now(10), NodeInput::Asked { request: RequestId(1), command }, &mut out);
+    node.handle_timeout(now(1_000), &mut out);
+    complete(&mut node, out.drain().collect(), now(1_000));
+    assert_matches!(node.shown(M), Some((State::Wait, _)));
+}
+
+#[test]
+fn a_module_is_stopped_only_when_the_mounts_of_a_dead_daemon_are_gone() {
+    let directory = if cfg!(windows) { r"C:\data" } else { "/data" };
+    let rfs = format!(r#"<rfs><replicated dir="{directory}"/></rfs><user/>"#);
+    let (mut node, mut out) = (unbooted_with(&MODULE.replace("<user/>", &rfs)), Out::new());
+    let record = ModuleRecord { started: true, is_stop_requested: true, ..ModuleRecord::blank() };
+    node.handle(
+        now(0),
+        NodeInput::Booted { incarnation: RUN, saved: saved_with(record) },
+        &mut out,
+    );
+    let (mut effects, mut has_closed) = (Vec::from_iter(out.drain()), false);
+    while !effects.is_empty() {
+        for effect in &effects {
+            let Effect::Volume { op, request, .. } = effect else { continue };
+            if matches!(request, VolumeRequest::Close { .. }) {
+                assert_ne!(node.shown(M), Some((State::Stop, Phase::NotReady)));
+                has_closed = true;
+            }
+            node.handle(now(0), NodeInput::Completed { op: *op, outcome: Outcome::Done }, &mut out);
+        }
+        effects = complete(&mut node, effects, now(0));
+        effects.extend(out.drain());
+    }
+    assert!(has_closed);
+    assert_eq!(node.shown(M), Some((State::Stop, Phase::NotReady)));
 }
 
 #[test]

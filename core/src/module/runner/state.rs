@@ -106,6 +106,11 @@ impl<P: Clone> ProcedureRunner<P> {
         )
     }
 
+    /// Makes a cleanup that is still under way end in a start.
+    pub(in crate::module) fn start_when_cleaned(&mut self) {
+        self.start_after_cleaning = self.start_after_cleaning.and(Some(true));
+    }
+
     /// Returns whether a change to the record is not durable yet.
     pub fn is_recording(&self) -> bool {
         self.record_writer.is_recording()
