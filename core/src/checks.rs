@@ -109,6 +109,8 @@ pub enum ChecksInput {
     Asked(RequestId, ChecksCommand),
     /// The checks alone have carried out this request. It is accepted when their record is durable.
     Fulfilled(RequestId),
+    /// Whether a change to the module's own record is not durable yet.
+    ModuleRecording(bool),
 }
 
 /// An action that the checks request from the module.
@@ -145,10 +147,11 @@ struct PendingReply {
     change: SavedChange,
 }
 
-#[derive(Debug, Clone, Copy, serde::Serialize, serde::Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 enum SavedChange {
     Stop,
     Probation,
+    Any,
 }
 
 #[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
@@ -177,6 +180,7 @@ pub struct Checks {
     rewrite_at: Option<Instant>,
     /// The requests whose replies wait for `writes`, oldest first.
     fulfilled: Vec<PendingReply>,
+    is_module_recording: bool,
     /// The running repair programs, each with the index of the checker that started it.
     handlers: BTreeMap<OpId, usize>,
     /// The recent repairs by repair programs, keyed by checker index.
@@ -240,6 +244,7 @@ impl Checks {
             writes: VecDeque::new(),
             rewrite_at: None,
             fulfilled: Vec::new(),
+            is_module_recording: false,
             handlers: BTreeMap::new(),
             tries: BTreeMap::new(),
             following: BTreeMap::new(),
@@ -274,8 +279,12 @@ impl Checks {
         self.writes.is_empty()
     }
 
+    pub fn owes_reply(&self) -> bool {
+        !self.fulfilled.is_empty()
+    }
+
     /// Returns whether the disk holds the latest record.
-    pub fn is_saved(&self) -> bool {
+    fn is_saved(&self) -> bool {
         self.is_durable() && self.rewrite_at.is_none()
     }
 
@@ -527,6 +536,10 @@ impl Machine for Checks {
             }
             ChecksInput::StartFailed(script) => self.start_failed(now, script, out),
             ChecksInput::Asked(request, command) => self.asked(now, request, command, out),
+            ChecksInput::ModuleRecording(is_recording) => {
+                self.is_module_recording = is_recording;
+                return self.reply_to_fulfilled(now, out);
+            }
             ChecksInput::Fulfilled(request) => {
                 self.reply_when_saved(now, request, SavedChange::Stop)
             }

@@ -329,6 +329,9 @@ pub enum Command {
     /// Keep `defaultprim` from fetching applications to this node for the next 15 s. Planned work
     /// repeats the command, so that the effect ends by itself if that work is interrupted.
     PostponeFailback,
+    /// Wait until the module's records show every earlier command. The reply is a refusal if that
+    /// takes too long.
+    AwaitRecord { module: ModuleId },
 }
 
 impl Answer {

@@ -348,6 +348,9 @@ impl Node {
                 self.modules.values_mut().for_each(|module| module.postpone_failback(now));
                 out.push(Effect::Answer { request, answer: Answer::Accepted });
             }
+            Command::AwaitRecord { module } => {
+                self.command_checks(now, request, module, ChecksCommand::AwaitRecord, out);
+            }
             Command::Loop { module, verb } => {
                 self.command_checks(now, request, module, ChecksCommand::Loop(verb), out);
             }

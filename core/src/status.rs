@@ -344,9 +344,6 @@ pub struct ModuleStatus {
     /// Set while this node gets no reply on the network of the virtual IP.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client_silence: Option<ClientSilence>,
-    /// Whether a change to the module's records is not durable yet. Only this daemon sees this.
-    #[serde(skip)]
-    pub is_recording: bool,
 }
 
 impl ModuleStatus {

@@ -35,6 +35,8 @@ pub enum ChecksCommand {
     /// Enables or disables a class of checkers until the module stops.
     Class(String, bool),
     Loop(RestartLimitCommand),
+    /// Replies when the records of the checks and of their module are durable.
+    AwaitRecord,
 }
 
 /// The arguments of `havre set`: the new state of the resource, the name of the caller, and whether
@@ -214,6 +216,9 @@ impl Checks {
             ),
             ChecksCommand::Switch(switch, on) => self.switch(now, switch, on, out),
             ChecksCommand::Class(class, on) => self.enable(now, class, on, out),
+            ChecksCommand::AwaitRecord => {
+                return self.reply_when_saved(now, request, SavedChange::Any);
+            }
             ChecksCommand::Loop(verb) => {
                 match verb {
                     RestartLimitCommand::Increment { by } if by == super::DRILL_DETECTOR => {
@@ -243,10 +248,12 @@ impl Checks {
 
     /// Accepts the fulfilled requests if the record is durable, and refuses those that are overdue.
     pub(super) fn reply_to_fulfilled(&mut self, now: Instant, out: &mut Out<ChecksOutput>) {
-        let is_saved = self.is_saved();
-        for reply in self.fulfilled.extract_if(.., |it| is_saved || now >= it.until) {
+        let (is_own_saved, is_module_saved) = (self.is_saved(), !self.is_module_recording);
+        let is_saved = |change| is_own_saved && (is_module_saved || change != SavedChange::Any);
+        for reply in self.fulfilled.extract_if(.., |it| is_saved(it.change) || now >= it.until) {
+            let is_saved = is_saved(reply.change);
             let answer = match reply.change {
-                SavedChange::Stop if is_saved => Answer::Accepted,
+                SavedChange::Stop | SavedChange::Any if is_saved => Answer::Accepted,
                 SavedChange::Probation if is_saved => Answer::Loop(self.restart_limit.status(now)),
                 SavedChange::Stop => {
                     let text = "the module stays stopped, but a reboot would start it, because the \
@@ -254,7 +261,7 @@ impl Checks {
                                 saves the stop by itself";
                     Answer::refused(RefusalCode::Other, text.to_owned())
                 }
-                SavedChange::Probation => {
+                SavedChange::Probation | SavedChange::Any => {
                     let text = "the state directory cannot be written; repair its disk";
                     Answer::refused(RefusalCode::Other, text.to_owned())
                 }

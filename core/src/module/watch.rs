@@ -50,6 +50,8 @@ pub struct ModuleFacts {
     /// react.
     #[serde(deserialize_with = "crate::image::words")]
     pub start_failed: Option<crate::image::StaticText>,
+    /// Whether a change to the record is not durable yet.
+    pub is_recording: bool,
 }
 
 /// A request from the checks to their module.
@@ -143,7 +145,7 @@ impl ModuleChecks {
 
     /// Returns whether the record of the checks is fully durable.
     pub fn is_durable(&self) -> bool {
-        self.checks.is_durable()
+        self.checks.is_durable() && !self.checks.owes_reply()
     }
 
     /// Applies new settings while the module runs.
@@ -190,7 +192,6 @@ impl ModuleChecks {
 
     pub fn complete(&self, now: Instant, status: &mut ModuleStatus) {
         status.starts = self.starts;
-        status.is_recording |= !self.checks.is_saved();
         status.checks = self.checks.status(now);
         if let Some(safeguards) = &mut status.safeguards {
             safeguards.dependencies = match status.state {
@@ -345,6 +346,9 @@ impl ModuleChecks {
         }
         if before.stage != after.stage {
             changes.push(checks::ChecksInput::Stage(after.stage));
+        }
+        if before.is_recording != after.is_recording {
+            changes.push(checks::ChecksInput::ModuleRecording(after.is_recording));
         }
         if before.disk_stalls != after.disk_stalls {
             changes.push(checks::ChecksInput::DiskStalls(after.disk_stalls));

@@ -206,6 +206,27 @@ fn a_module_is_stopped_only_when_the_mounts_of_a_dead_daemon_are_gone() {
 }
 
 #[test]
+fn a_wait_for_the_record_ends_with_its_write_or_at_the_limit() {
+    for is_written in [true, false] {
+        let (mut node, mut out, request) = (node(), Out::new(), RequestId(2));
+        let command = Command::Module { module: M, command: ModuleCommand::Start };
+        node.handle(now(10), NodeInput::Asked { request: RequestId(1), command }, &mut out);
+        let writes = Vec::from_iter(out.drain());
+        let command = Command::AwaitRecord { module: M };
+        node.handle(now(10), NodeInput::Asked { request, command }, &mut out);
+        assert_eq!(Vec::from_iter(out.drain()), []);
+        let mut effects = if is_written { complete(&mut node, writes, now(20)) } else { vec![] };
+        node.handle_timeout(now(6_000), &mut out);
+        effects.extend(out.drain());
+        let is_accepted = effects.iter().find_map(|effect| match effect {
+            Effect::Answer { answer, .. } => Some(*answer == Answer::Accepted),
+            _ => None,
+        });
+        assert_eq!(is_accepted, Some(is_written));
+    }
+}
+
+#[test]
 fn a_stop_that_only_cancels_a_retry_is_answered_when_it_is_durable() {
     let checks = BTreeMap::from([(M, ChecksRecord { stopped: true, ..ChecksRecord::default() })]);
     let mut node = node_with(SavedState { checks, ..SavedState::default() });

@@ -54,7 +54,6 @@ pub fn module_status(name: &str) -> ModuleStatus {
         checks: ChecksStatus::default(),
         commands: Vec::new(),
         failed_script: None,
-        is_recording: false,
         client_silence: None,
         safeguards: None,
     }

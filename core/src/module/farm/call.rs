@@ -33,6 +33,7 @@ impl CheckedModule for FarmModule {
             up_to_date: None,
             links_up: 0,
             start_failed: self.runner.halted,
+            is_recording: self.runner.is_recording(),
         }
     }
 

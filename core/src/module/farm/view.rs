@@ -106,7 +106,6 @@ impl FarmModule {
             commands: CommandStatus::all(|command| self.refusal(command)),
             client_silence: self.clients.silence(),
             failed_script: self.runner.start_failed.map(str::to_owned),
-            is_recording: self.runner.is_recording(),
             safeguards: None,
         }
     }

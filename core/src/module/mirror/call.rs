@@ -29,6 +29,7 @@ impl Mirror {
             up_to_date: self.settings.procedure_options.replicated.then(|| self.up_to_date()),
             links_up: 0,
             start_failed: self.runner.halted,
+            is_recording: self.runner.is_recording(),
         }
     }
 

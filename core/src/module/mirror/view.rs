@@ -206,7 +206,6 @@ impl Mirror {
             commands: CommandStatus::all(|command| self.refusal(command)),
             client_silence: self.clients.silence(),
             failed_script: failed_now.or_else(|| self.failed_takeover_script()),
-            is_recording: self.runner.is_recording(),
             safeguards: Some(self.safeguards(now)),
         }
     }

@@ -1,6 +1,6 @@
 //! The API route through which a module receives commands, such as `start` and `stop`.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use axum::{
     Extension, Json,
@@ -10,18 +10,14 @@ use axum::{
 use havre_core::{
     effect::{Command, ModuleCommand},
     ids::ModuleId,
-    status::{NodeStatus, RefusalCode},
+    status::RefusalCode,
 };
 use schemars::JsonSchema;
 use serde::Deserialize;
-use tokio::time::{sleep, timeout};
 use tracing::warn;
 
 use super::{Api, Caller, RefusedRequest, checks, give, module_named, note_command, promotion};
 use crate::api::{CommandReceipt, command::command_named, owed_starts::OwedStart};
-
-const RECORD_LIMIT: Duration = Duration::from_secs(5);
-const RECORD_POLL: Duration = Duration::from_millis(5);
 
 #[derive(Debug, Deserialize, JsonSchema)]
 pub struct CommandQuery {
@@ -91,14 +87,7 @@ async fn give_command(
 /// Waits until the module's records show a command, so that a crash after the reply cannot lose it.
 /// The command is already being carried out, so it is accepted despite a broken state disk.
 pub(super) async fn await_record(api: &Api, module: ModuleId) -> CommandReceipt {
-    let is_recording =
-        |node: NodeStatus| node.modules.iter().any(|it| it.module == module && it.is_recording);
-    let wait = async {
-        while api.inbox.status().await.is_ok_and(is_recording) {
-            sleep(RECORD_POLL).await;
-        }
-    };
-    let is_unstored = timeout(RECORD_LIMIT, wait).await.is_err();
+    let is_unstored = give(api, Command::AwaitRecord { module }).await.is_err();
     if is_unstored {
         warn!(%module, "a command is accepted, but the state disk has not stored it yet");
     }

@@ -36,11 +36,8 @@ impl Machine for Toy {
     fn handle(&mut self, _now: Instant, input: NodeInput, out: &mut Out<Effect>) {
         let NodeInput::Asked { request, command } = input else { return };
         let answer = match command {
-            Command::Status => {
-                let mut status = status_of(&["db"]);
-                status.modules[0].is_recording = self.is_recording;
-                Answer::Status(status)
-            }
+            Command::Status => Answer::Status(status_of(&["db"])),
+            Command::AwaitRecord { .. } if !self.is_recording => Answer::Accepted,
             Command::Module { command: ModuleCommand::ForceStop, .. } => {
                 self.is_recording = true;
                 Answer::Accepted
