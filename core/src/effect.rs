@@ -143,9 +143,9 @@ pub struct ModuleRecord {
     pub takeover_failure: TakeoverFailure,
     #[serde(default)]
     pub unfinished: UnfinishedWork,
-    /// Whether the administrator's latest command was a stop, or a boot has left the module stopped.
-    /// `started` stays set until a stop has ended, because the next daemon must clean up after one
-    /// that was interrupted.
+    /// Whether the administrator's latest command was a stop, or a boot has left the module
+    /// stopped. `started` stays set until a stop has ended, because the next daemon must clean up
+    /// after one that was interrupted.
     #[serde(default)]
     pub is_stop_requested: bool,
     /// The last ancestor of the lineage in which the peer was in sync.

@@ -42,7 +42,6 @@ use crate::{
     module::{
         ModuleInput, ModuleStart,
         client_network::{ProbedNodes, ProbedReach, ReachComparison},
-        record::{CommandNumbers, RecordWriter},
         runner::{ModuleKind, ProcedureRunner},
     },
     mutant::{self, Mutant},
@@ -119,11 +118,9 @@ pub struct FarmModule {
 
 impl FarmModule {
     pub fn new(settings: FarmSettings, beginning: &ModuleStart, now: Instant) -> Self {
-        let record_writer = RecordWriter::new(settings.module, beginning.saved.record.clone());
-        let ops = CommandNumbers::new(settings.module, beginning.last_number);
         Self {
             mode: FarmMode::Stopping,
-            runner: ProcedureRunner::new(record_writer, ops, now),
+            runner: ProcedureRunner::new(settings.module, beginning, now),
             roster: Roster::new(&settings),
             shares: FilterState::new(&settings, beginning.last_number),
             view: FarmView::default(),

@@ -70,7 +70,6 @@ use crate::{
         client_network::ReachComparison,
         decide::RequestedRole,
         procedure::StopGoal,
-        record::{CommandNumbers, RecordWriter},
         runner::{ModuleKind, ProcedureRunner},
         watch::ChecksRequest,
     },
@@ -319,11 +318,10 @@ const SWAP_LIMIT: Duration = Duration::from_secs(20);
 
 impl Mirror {
     pub fn new(settings: MirrorSettings, beginning: &ModuleStart, rng: Rng, now: Instant) -> Self {
-        let (record, module) = (&beginning.saved.record, settings.module);
-        let (owed, ops) = (record.unfinished, CommandNumbers::new(module, beginning.last_number));
+        let (record, owed) = (&beginning.saved.record, beginning.saved.record.unfinished);
         Self {
             mode: MirrorMode::Fencing { from: State::Stop },
-            runner: ProcedureRunner::new(RecordWriter::new(module, record.clone()), ops, now),
+            runner: ProcedureRunner::new(settings.module, beginning, now),
             search: RoleSearch::default(),
             following: Following::default(),
             admission: Admission::default(),

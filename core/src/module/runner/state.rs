@@ -6,9 +6,11 @@ use crate::{
     checks::ModuleCall,
     effect::{ApplicationCondition, ModuleCommand, ScriptName},
     event::{Actor, ModuleAction},
+    ids::ModuleId,
     image::StaticText,
     machine::earliest,
     module::{
+        ModuleStart,
         record::{CommandNumbers, RecordChange, RecordWriter},
         sequence::{Goal, RunningProcedure},
     },
@@ -138,11 +140,11 @@ impl<P: Clone> ProcedureRunner<P> {
         }
     }
 
-    pub fn new(record_writer: RecordWriter<P>, ops: CommandNumbers, now: Instant) -> Self {
+    pub fn new(module: ModuleId, beginning: &ModuleStart, now: Instant) -> Self {
         Self {
-            noted: record_writer.durable().application,
-            record_writer,
-            ops,
+            noted: beginning.saved.record.application,
+            record_writer: RecordWriter::new(module, beginning.saved.record.clone()),
+            ops: CommandNumbers::new(module, beginning.last_number),
             sequence: None,
             later: VecDeque::new(),
             pending: None,
