@@ -444,6 +444,10 @@ impl Mirror {
             self.following.again_at = None;
             self.follow_again(now, out);
         }
+        if self.mounts.deadline().is_some_and(|at| now >= at) {
+            self.fencing.clear();
+            self.end_leftovers(now, out);
+        }
         if self.parts_at().is_some_and(|at| now >= at) {
             self.part(now, out);
         }
@@ -476,7 +480,8 @@ impl Mirror {
         let soon = earliest(soon, self.next_address_probe());
         let late =
             earliest(self.following.swap_until, earliest(self.parts_at(), self.runner.deadline()));
-        let disk = earliest(self.unfit_at, self.storage_deadline());
+        let disk =
+            earliest(self.unfit_at, earliest(self.storage_deadline(), self.mounts.deadline()));
         earliest(earliest(soon, disk), earliest(late, earliest(self.leaves_at(), self.idle_until)))
     }
 

@@ -178,31 +178,37 @@ fn a_delayed_start_outlasts_a_slow_cleanup_and_a_refused_command() {
 }
 
 #[test]
-fn a_module_is_stopped_only_when_the_mounts_of_a_dead_daemon_are_gone() {
+fn a_module_is_stopped_when_the_mounts_of_a_dead_daemon_are_gone_or_their_removal_hangs() {
     let directory = if cfg!(windows) { r"C:\data" } else { "/data" };
     let rfs = format!(r#"<rfs><replicated dir="{directory}"/></rfs><user/>"#);
-    let (mut node, mut out) = (unbooted_with(&MODULE.replace("<user/>", &rfs)), Out::new());
     let record = ModuleRecord { started: true, is_stop_requested: true, ..ModuleRecord::blank() };
-    node.handle(
-        now(0),
-        NodeInput::Booted { incarnation: RUN, saved: saved_with(record) },
-        &mut out,
-    );
-    let (mut effects, mut has_closed) = (Vec::from_iter(out.drain()), false);
-    while !effects.is_empty() {
-        for effect in &effects {
-            let Effect::Volume { op, request, .. } = effect else { continue };
-            if matches!(request, VolumeRequest::Close { .. }) {
-                assert_ne!(node.shown(M), Some((State::Stop, Phase::NotReady)));
-                has_closed = true;
+    let is_stopped = |node: &Node| node.shown(M) == Some((State::Stop, Phase::NotReady));
+    for hangs in [false, true] {
+        let (mut node, mut out) = (unbooted_with(&MODULE.replace("<user/>", &rfs)), Out::new());
+        let saved = saved_with(record.clone());
+        node.handle(now(0), NodeInput::Booted { incarnation: RUN, saved }, &mut out);
+        let (mut effects, mut close) = (Vec::from_iter(out.drain()), None);
+        while !effects.is_empty() {
+            for effect in &effects {
+                let Effect::Volume { op, request, .. } = effect else { continue };
+                let done = NodeInput::Completed { op: *op, outcome: Outcome::Done };
+                match request {
+                    VolumeRequest::Close { .. } => close = Some(done),
+                    _ => node.handle(now(0), done, &mut out),
+                }
             }
-            node.handle(now(0), NodeInput::Completed { op: *op, outcome: Outcome::Done }, &mut out);
+            effects = complete(&mut node, effects, now(0));
+            effects.extend(out.drain());
         }
-        effects = complete(&mut node, effects, now(0));
-        effects.extend(out.drain());
+        let close = close.expect("the mounts are removed");
+        assert!(!is_stopped(&node));
+        assert!(!node.modules[&M].summary().expect("a mirror").serving, "the peer would wait");
+        match hangs {
+            true => node.handle_timeout(now(5_000), &mut out),
+            false => node.handle(now(10), close, &mut out),
+        }
+        assert!(is_stopped(&node));
     }
-    assert!(has_closed);
-    assert_eq!(node.shown(M), Some((State::Stop, Phase::NotReady)));
 }
 
 #[test]

@@ -72,8 +72,10 @@ impl Mirror {
             | MirrorMode::Resuming { .. } => true,
             // A fencing node counts as serving until the virtual IP and the processes are gone. A
             // restarted daemon may then repeat the stop scripts in a procedure. The peer need not
-            // wait for those scripts.
-            MirrorMode::Fencing { .. } => self.runner.sequence.is_none(),
+            // wait for those scripts, nor for the removal of mounts.
+            MirrorMode::Fencing { .. } => {
+                self.runner.sequence.is_none() && self.mounts.deadline().is_none()
+            }
             // Until the data path is closed, the application's last writes may still be in transit
             // to the peer.
             MirrorMode::Stopping { parting, .. } => {
