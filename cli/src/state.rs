@@ -266,6 +266,9 @@ fn next_step(module: &ModuleStatus, is_served: bool) -> String {
         );
     }
     match module.reason_code() {
+        _ if module.starts_at.is_some() => {
+            "wait: the module starts by itself when its `boot_delay` has passed".to_owned()
+        }
         _ if module.checks.restart_limit.retry_at.is_some() => {
             format!("see `havre log -m {name}` and fix the cause; Havre will try again by itself")
         }

@@ -1,6 +1,7 @@
 //! The top-level state machine of one node. It sends heartbeats to each peer, and routes each input
 //! to the module that the input concerns.
 
+mod boot;
 mod configure;
 mod heartbeats;
 mod layout;
@@ -17,16 +18,15 @@ use self::{
 };
 use crate::{
     checks::ChecksCommand,
-    config::{cluster::ClusterConfig, module::BootPolicy},
-    effect::{Answer, Command, Effect, ModuleCommand, NodeInput, NodeRestraint, Route, SavedState},
+    config::cluster::ClusterConfig,
+    effect::{Answer, Command, Effect, NodeInput, NodeRestraint, Route},
     event::{Event, EventKind},
     filter::explain::explain,
     ids::{Incarnation, LinkId, ModuleId, NodeId, RequestId},
     machine::{Machine, Out, earliest},
     membership::link::HeartbeatOutcome,
     module::{
-        self, Module, ModuleSetup, ModuleStart, Promises, record::CommandNumbers,
-        watch::ModuleChecksInput,
+        self, Module, ModuleSetup, Promises, record::CommandNumbers, watch::ModuleChecksInput,
     },
     quorum::{monitor::WitnessMonitor, twins::WitnessTwins},
     rng::Rng,
@@ -135,52 +135,6 @@ impl Node {
 
     pub fn shown(&self, module: ModuleId) -> Option<(State, Phase)> {
         self.modules.get(&module).map(Module::shown)
-    }
-
-    fn booted(
-        &mut self,
-        now: Instant,
-        incarnation: Incarnation,
-        saved: &SavedState,
-        out: &mut Out<Effect>,
-    ) {
-        self.incarnation = incarnation;
-        for id in self.config.cluster.node_ids() {
-            if id != self.config.node {
-                self.peers.insert(id, PeerHeartbeats::new(incarnation, &self.pulses, now));
-            }
-        }
-        let ids: Vec<ModuleId> = self.config.modules.keys().copied().collect();
-        for id in ids {
-            let saved_module = saved.of(id);
-            let service = &self.config.modules[&id].config.service;
-            let continues =
-                self.origin == DaemonOrigin::Restart && saved_module.record.shall_continue();
-            let starts = match service.boot {
-                _ if continues => true,
-                BootPolicy::On => true,
-                BootPolicy::Auto => saved_module.record.shall_continue(),
-                BootPolicy::Off => false,
-                BootPolicy::Ignore => saved_module.checks.switches.boot.unwrap_or(false),
-            };
-            let delayed = starts && !continues && !service.boot_delay.is_zero();
-            if delayed {
-                self.boots.insert(id, now + service.boot_delay);
-            }
-            let promises = Promises::NONE;
-            let beginning =
-                ModuleStart { incarnation, saved: saved_module, last_number: 0, promises };
-            let mut module = self.make(now, id, &beginning);
-            let running = saved.running.get(&id).copied();
-            let start = starts && !delayed;
-            module.handle(now, module::ModuleInput::Booted { start, running }, out);
-            if !starts && running.is_none() {
-                module.handle(now, module::ModuleInput::StaysStopped, out);
-            }
-            self.restrain_new(now, id, &mut module, out);
-            self.modules.insert(id, module);
-        }
-        self.start_farm_sessions(now);
     }
 
     fn received(
@@ -355,28 +309,6 @@ impl Node {
                 self.command_checks(now, request, module, ChecksCommand::Loop(verb), out);
             }
         }
-    }
-
-    fn command_module(
-        &mut self,
-        now: Instant,
-        request: RequestId,
-        id: ModuleId,
-        command: ModuleCommand,
-        out: &mut Out<Effect>,
-    ) {
-        let Some(module) = self.modules.get_mut(&id) else {
-            return out.push(Effect::Answer { request, answer: unknown_module(id) });
-        };
-        // Only a stop cancels a delayed start, because any other command may be refused.
-        match command {
-            ModuleCommand::Stop | ModuleCommand::ForceStop if self.boots.remove(&id).is_some() => {
-                module.handle(now, module::ModuleInput::StaysStopped, out);
-            }
-            ModuleCommand::Shutdown => drop(self.boots.remove(&id)),
-            _ => {}
-        }
-        module.handle(now, module::ModuleInput::Commanded(request, command), out);
     }
 
     fn command_checks(
@@ -560,14 +492,7 @@ impl Machine for Node {
     }
 
     fn handle_timeout(&mut self, now: Instant, out: &mut Out<Effect>) {
-        let due: Vec<_> =
-            self.boots.iter().filter(|(_, at)| now >= **at).map(|(id, _)| *id).collect();
-        for id in due {
-            self.boots.remove(&id);
-            if let Some(module) = self.modules.get_mut(&id) {
-                module.handle(now, module::ModuleInput::Started, out);
-            }
-        }
+        self.start_due_modules(now, out);
         for module in self.modules.values_mut() {
             if module.deadline().is_some_and(|at| now >= at) {
                 module.handle_timeout(now, out);

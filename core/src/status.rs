@@ -344,6 +344,9 @@ pub struct ModuleStatus {
     /// Set while this node gets no reply on the network of the virtual IP.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client_silence: Option<ClientSilence>,
+    /// When the module starts, if `boot_delay` still holds its start back.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub starts_at: Option<Instant>,
 }
 
 impl ModuleStatus {
@@ -367,10 +370,10 @@ impl ModuleStatus {
         self.reason_code.unwrap_or_else(|| older_daemons::reason_code(&self.reason.to_string()))
     }
 
-    /// Returns whether the module is stopped and has no retry pending. A module that awaits a
-    /// retry needs a stop command like a running one, or it starts again.
+    /// Returns whether the module is stopped and has no start pending. A module that awaits a retry
+    /// or `boot_delay` needs a stop command like a running one, or it starts again.
     pub fn stays_stopped(&self) -> bool {
-        self.state == State::Stop && self.checks.restart_limit.retry_at.is_none()
+        self.state == State::Stop && self.checks.restart_limit.retry_at.or(self.starts_at).is_none()
     }
 }
 

@@ -111,15 +111,15 @@ impl<'a> ActionOffer<'a> {
                 offer(ActionKind::CopyAgain, reserve);
             }
         }
-        let awaits_retry = |node: &str| {
+        let awaits_start = |node: &str| {
             let status = cluster_status.status(node, &module.name);
-            status.is_some_and(|status| status.checks.restart_limit.retry_at.is_some())
+            status.is_some_and(|status| status.state == State::Stop && !status.stays_stopped())
         };
         for node in &module.members {
             let status = cluster_status.status(node, &module.name);
             if card::is_stopped(cluster_status, module, node) {
                 offer(ActionKind::Start, node);
-                if awaits_retry(node) {
+                if awaits_start(node) {
                     offer(ActionKind::Stop, node);
                 }
                 continue;
@@ -138,7 +138,7 @@ impl<'a> ActionOffer<'a> {
         let at_rest =
             module.members.iter().all(|node| card::is_stopped(cluster_status, module, node));
         offer(if at_rest { ActionKind::StartAll } else { ActionKind::StopAll }, "");
-        if at_rest && module.members.iter().any(|node| awaits_retry(node)) {
+        if at_rest && module.members.iter().any(|node| awaits_start(node)) {
             offer(ActionKind::StopAll, "");
         }
         all

@@ -6,7 +6,7 @@ use super::*;
 use crate::{
     checks_record::ChecksRecord,
     config,
-    effect::{ModuleCommand, ModuleRecord, Outcome, Record, VolumeRequest},
+    effect::{ModuleCommand, ModuleRecord, Outcome, Record, SavedState, VolumeRequest},
     event::ModuleAction,
     wire::message::Claim,
 };
@@ -175,6 +175,23 @@ fn a_delayed_start_outlasts_a_slow_cleanup_and_a_refused_command() {
     node.handle_timeout(now(1_000), &mut out);
     complete(&mut node, out.drain().collect(), now(1_000));
     assert_matches!(node.shown(M), Some((State::Wait, _)));
+}
+
+#[test]
+fn a_delayed_start_is_shown_and_every_stop_cancels_it() {
+    let boot = r#"<service boot="on" boot_delay="1""#;
+    for command in [ModuleCommand::Stop, ModuleCommand::ForceStop, ModuleCommand::Shutdown] {
+        let (mut node, mut out) = (unbooted_with(&MODULE.replace("<service", boot)), Out::new());
+        let (saved, request) = (SavedState::default(), RequestId(1));
+        node.handle(now(0), NodeInput::Booted { incarnation: RUN, saved }, &mut out);
+        complete(&mut node, out.drain().collect(), now(0));
+        assert!(!node.status(now(0)).modules[0].stays_stopped());
+        let command = Command::Module { module: M, command };
+        node.handle(now(10), NodeInput::Asked { request, command }, &mut out);
+        assert!(out.drain().any(|it| it == Effect::Answer { request, answer: Answer::Accepted }));
+        node.handle_timeout(now(1_000), &mut out);
+        assert!(node.status(now(1_000)).modules[0].stays_stopped());
+    }
 }
 
 #[test]

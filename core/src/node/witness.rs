@@ -29,6 +29,7 @@ impl Node {
 
     pub(super) fn status_of(&self, module: &Module, now: Instant) -> ModuleStatus {
         let mut status = module.status(now);
+        self.show_delayed_start(&mut status);
         if let Some(safeguards) = &mut status.safeguards {
             safeguards.witness_problem = self.witness_problem().filter(|_| module.asks_witness());
             safeguards.witness_switched_off =

@@ -55,6 +55,7 @@ pub fn module_status(name: &str) -> ModuleStatus {
         commands: Vec::new(),
         failed_script: None,
         client_silence: None,
+        starts_at: None,
         safeguards: None,
     }
 }

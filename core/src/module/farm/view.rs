@@ -105,6 +105,7 @@ impl FarmModule {
             checks: Default::default(),
             commands: CommandStatus::all(|command| self.refusal(command)),
             client_silence: self.clients.silence(),
+            starts_at: None,
             failed_script: self.runner.start_failed.map(str::to_owned),
             safeguards: None,
         }

@@ -207,6 +207,7 @@ impl Mirror {
             checks: Default::default(),
             commands: CommandStatus::all(|command| self.refusal(command)),
             client_silence: self.clients.silence(),
+            starts_at: None,
             failed_script: failed_now.or_else(|| self.failed_takeover_script()),
             safeguards: Some(self.safeguards(now)),
         }
