@@ -107,6 +107,7 @@ impl SavedState {
         SavedModule {
             record: self.modules.get(&module).cloned().unwrap_or_else(ModuleRecord::blank),
             checks: self.checks.get(&module).cloned().unwrap_or_default(),
+            starts_at: None,
         }
     }
 }
@@ -116,6 +117,9 @@ impl SavedState {
 pub struct SavedModule {
     pub record: ModuleRecord,
     pub checks: ChecksRecord,
+    /// The start that `boot_delay` held back when a change of settings replaced the module.
+    #[serde(default)]
+    pub starts_at: Option<Instant>,
 }
 
 /// The durable record of one module on one node.

@@ -225,7 +225,8 @@ fn change() -> impl Strategy<Value = NodeInput> {
         let command = match configs.get(choice) {
             Some(config) => {
                 let record = ModuleRecord { lineage, ..ModuleRecord::blank() };
-                let saved = SavedModule { record, checks: ChecksRecord::default() };
+                let saved =
+                    SavedModule { record, checks: ChecksRecord::default(), starts_at: None };
                 let (config, saved) = (Box::new(config.clone()), Box::new(saved));
                 Command::Install { module: M, name: "app".into(), signature: 7, config, saved }
             }

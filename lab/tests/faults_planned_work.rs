@@ -342,6 +342,27 @@ fn a_copy_is_quarantined_if_second_with_fullsync_is_overruled() {
 }
 
 #[test]
+fn a_change_of_settings_keeps_a_start_that_boot_delay_holds_back() {
+    let mut site = short_lived_on_node2("600", "alone");
+    site.does(1, "shutdown");
+    let installed = site.cluster.state_dir(1).join("modules/db/conf/userconfig.xml");
+    let change = |site: &OperatedCluster, old, new| {
+        let text = fs::read_to_string(&installed).expect("reads");
+        assert!(text.contains(old), "{text}");
+        fs::write(&installed, text.replace(old, new)).expect("writes");
+        site.does(1, "module config -m db --local");
+    };
+    change(&site, r#"boot="off""#, r#"boot="on" boot_delay="600""#);
+    site.stop(1);
+    site.start(1);
+    site.reaches(1, "db", &[State::Stop]);
+    change(&site, r#"async="none""#, r#"async="second""#);
+    site.says(1, "state", &["starts by itself"]);
+    site.does(1, "shutdown");
+    assert!(site.status(1, "db").stays_stopped());
+}
+
+#[test]
 fn a_stop_overrules_the_start_that_ends_a_change_of_settings() {
     let site = short_lived_on_node2("600", "alone");
     let stopping = begin_endless_change(&site, 1);

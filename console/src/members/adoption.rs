@@ -26,7 +26,6 @@ use havre_core::{
     effect::{ModuleCommand, Record},
     ids::{ModuleId, NodeId},
     reconfiguration::arrival::{arrival_record, precopied_record},
-    status::State as ModuleState,
 };
 use havre_runtime::{
     api::{
@@ -127,7 +126,7 @@ async fn offer(State(console): ConsoleState) -> Result<Json<OfferedModules>, Ref
             is_replicated: config.rfs.is_some(),
             name: module.name,
             id,
-            is_started: status.state != ModuleState::Stop || status.peers.iter().any(|it| it.alive),
+            is_started: !status.stays_stopped() || status.peers.iter().any(|it| it.alive),
             boot: status.checks.switches.boot,
             earlier,
         });

@@ -117,6 +117,7 @@ impl Node {
                 format!("this node runs module {name} already"),
             );
         }
+        self.boots.extend(saved.starts_at.map(|at| (id, at)));
         let beginning = ModuleStart {
             incarnation: self.incarnation,
             saved,

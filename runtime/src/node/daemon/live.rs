@@ -8,10 +8,11 @@ use std::{collections::BTreeMap, path::PathBuf, rc::Rc, sync::Weak, time::Durati
 
 use havre_core::{
     config::{difference::needs_stop, module::ServiceMode},
-    effect::{Answer, Command, LayoutSwitch},
+    effect::{Answer, Command, LayoutSwitch, SavedModule},
     ids::ModuleId,
     module::ModuleSetup,
     status::State,
+    time::Instant,
 };
 use tracing::{info, warn};
 
@@ -101,11 +102,13 @@ impl<O: Os> RunningModules<O> {
             match step {
                 ModuleStep::Remove(id) => self.remove(id).await?,
                 ModuleStep::Replace(id) => {
+                    let replaced = status.modules.iter().find(|module| module.module == id);
+                    let starts_at = replaced.and_then(|module| module.starts_at);
                     self.remove(id).await?;
-                    self.install(wanted.remove(&id).expect("it is wanted")).await?;
+                    self.install(wanted.remove(&id).expect("it is wanted"), starts_at).await?;
                 }
                 ModuleStep::Install(id) => {
-                    self.install(wanted.remove(&id).expect("it is wanted")).await?;
+                    self.install(wanted.remove(&id).expect("it is wanted"), None).await?;
                 }
                 ModuleStep::Configure(id) => {
                     self.configure(wanted.remove(&id).expect("it is wanted")).await?;
@@ -174,7 +177,11 @@ impl<O: Os> RunningModules<O> {
         Ok(())
     }
 
-    async fn install(&mut self, module: InstalledModule) -> Result<(), ReloadError> {
+    async fn install(
+        &mut self,
+        module: InstalledModule,
+        starts_at: Option<Instant>,
+    ) -> Result<(), ReloadError> {
         let id = module.id;
         let state_dir = self.state_dir.clone();
         let read = move || ModuleRecords::open(&state_dir).and_then(|records| records.load());
@@ -186,7 +193,8 @@ impl<O: Os> RunningModules<O> {
         self.os.make_files(&module).await;
         self.install_resources(&module).await.map_err(ReloadError::System)?;
         let ModuleSetup { name, signature, config } = module.setup();
-        let (config, saved) = (Box::new(config), Box::new(saved.of(id)));
+        let (config, saved) =
+            (Box::new(config), Box::new(SavedModule { starts_at, ..saved.of(id) }));
         let installed =
             self.submit(Command::Install { module: id, name, signature, config, saved });
         if let Err(reason) = installed.await {
